@@ -163,7 +163,10 @@ impl Planner<'_> {
             Objects::Schemas(names) => schemas(names)?.into_iter().map(Securable::Schema).collect(),
             Objects::AllIn(wanted, names) => {
                 let names = schemas(names)?;
-                let is_in = |on: &Securable| matches!(on, Securable::Object { class, schema, .. } if *class == wanted && names.contains(schema));
+                let is_in = |on: &Securable| match on {
+                    Securable::Object { class, schema, .. } => *class == wanted && names.contains(schema),
+                    _ => false,
+                };
                 self.meta.securables().into_keys().filter(is_in).collect()
             }
             Objects::Future { class, creators, schemas: names } => {

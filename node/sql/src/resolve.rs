@@ -62,14 +62,15 @@ pub trait Environment: Dialect<Error: From<CheckError> + From<TreeError>> {
 
 #[derive(Default, Debug)]
 pub struct Resolution {
-    /// All tables that the tree reads, under their flat names. None if the tree is unchanged.
+    /// All tables that the tree reads, under their flat names. None if later steps can use the catalog as it is.
     pub tables: Option<Vec<Table>>,
+    pub is_changed: bool,
     /// The incremental materialized views that it reads.
     pub incremental_views: BTreeSet<ObjectId>,
     /// Whether the states of aggregates in the tree, if any, all come from such views. Users may make none.
     pub has_trusted_states: bool,
-    /// The resolved queries of the views and policies that could see other columns of the statement. Each has to bind alone: if its
-    /// table has lost a column, the reader could supply one of that name.
+    /// The resolved queries of the views and policies that could see other columns of the statement. Each has to
+    /// bind alone: if its table has lost a column, the reader could supply one of that name.
     pub lateral_views: BTreeSet<String>,
     /// Whether views or policies keep some of the rows or columns that it reads from the session.
     pub is_guarded: bool,
@@ -112,12 +113,21 @@ pub fn resolve<E: Environment>(
     };
     resolver.note_column_names(tree);
     resolver.part(tree)?;
+    let is_changed = resolver.changes > 0;
     // Later steps must not know of hidden tables, not even by the name of a WITH clause.
-    let tables = (resolver.changes > 0 || path.visible.is_some()).then(|| resolver.tables.into_values().collect());
+    let tables = (is_changed || path.visible.is_some()).then(|| resolver.tables.into_values().collect());
     let has_trusted_states = !resolver.incremental_views.is_empty() && !resolver.has_user_states;
     let (incremental_views, lateral_views) = (resolver.incremental_views, resolver.lateral_views);
     let is_guarded = resolver.hidden_names > 0;
-    Ok(Resolution { tables, incremental_views, has_trusted_states, lateral_views, is_guarded, names: resolver.names })
+    Ok(Resolution {
+        tables,
+        is_changed,
+        incremental_views,
+        has_trusted_states,
+        lateral_views,
+        is_guarded,
+        names: resolver.names,
+    })
 }
 
 struct Resolver<'a, E> {

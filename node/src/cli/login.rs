@@ -40,7 +40,8 @@ pub(crate) struct OidcOptions {
     #[arg(long, env = "RAFTDUCK_OIDC_GROUPS_CLAIM", value_name = "CLAIM", default_value = "groups", help_heading = HEADING)]
     oidc_groups_claim: String,
     /// The scopes to ask for, separated by spaces.
-    #[arg(long, env = "RAFTDUCK_OIDC_SCOPES", value_name = "SCOPES", default_value = "openid email profile", help_heading = HEADING)]
+    #[arg(long, env = "RAFTDUCK_OIDC_SCOPES", value_name = "SCOPES", default_value = "openid email profile")]
+    #[arg(help_heading = HEADING)]
     oidc_scopes: String,
 }
 

@@ -98,7 +98,8 @@ async fn definitions(client: &Client, tables: &[TableInfo]) -> Result<SchemaAnsw
 async fn left_out(client: &Client, views: &str) -> impl Iterator<Item = &'static str> + use<> {
     let has_keys = client.keys("", "", 1).await.is_ok_and(|page| !page.keys.is_empty());
     let has_queues = client.queues().await.is_ok_and(|queues| !queues.is_empty());
-    let rights = "SELECT name FROM raftduck.roles WHERE kind IN ('role', 'user', 'oidc') UNION SELECT name FROM raftduck.policies";
+    let rights = "SELECT name FROM raftduck.roles WHERE kind IN ('role', 'user', 'oidc')
+        UNION SELECT name FROM raftduck.policies";
     let has_rights = client.query(&SqlRequest::new(rights)).await.is_ok_and(|answer| !answer.rows.is_empty());
     let parts = [
         (has_rights, "users, grants and policies"),

@@ -15,7 +15,7 @@ from users import PASSWORD, User
 
 import servers
 
-TABLES, USERS, ROUNDS = 100, 1_000, 3_000
+TABLES, USERS, ROUNDS = 100, 1_000, 1_000
 QUERIES = {"one row by its key": "SELECT v FROM t0 WHERE id = {}", "a sum": "SELECT sum(v) FROM t0 WHERE id < {}"}
 
 

@@ -138,7 +138,8 @@ def test_the_audit_log(cluster, new_user):
     cluster.sql("GRANT SELECT ON pay TO eve")
     eve.postgres("FROM pay")
     query = """SELECT user_name, action, outcome FROM raftduck.audit_log
-        WHERE address = '127.0.0.1' AND (user_name = 'eve' AND action = 'LOGIN' OR 'pay' IN objects) ORDER BY logged_at"""
+        WHERE address = '127.0.0.1' AND (user_name = 'eve' AND action = 'LOGIN' OR 'pay' IN objects)
+        ORDER BY logged_at"""
     entries = [("admin", "CREATE TABLE", "ok"), ("eve", "LOGIN", "unauthorized"), ("eve", "LOGIN", "ok")]
     entries += [("eve", "SELECT", "forbidden"), ("admin", "GRANT", "ok"), ("eve", "SELECT", "ok")]
     cluster.expect(query, entries)

@@ -40,7 +40,8 @@ STATEMENTS = [
         WHEN NOT MATCHED THEN INSERT VALUES (k + 20, {n}, current_user)""",
     "TRUNCATE {table}",
 ]
-PRIVILEGES = """SELECT has_table_privilege('{role}', '{relation}', 'UPDATE'), has_schema_privilege('{role}', '{s}', 'USAGE'),
+PRIVILEGES = """SELECT has_table_privilege('{role}', '{relation}', 'UPDATE'),
+    has_schema_privilege('{role}', '{s}', 'USAGE'),
     has_column_privilege('{role}', '{relation}', '{column}', 'SELECT'), pg_has_role('{role}', '{s}team', 'USAGE')"""
 
 

@@ -114,8 +114,10 @@ def test_parameters_need_no_more_privileges_than_constants(cluster, new_user):
 def test_the_names_in_a_policy_keep_their_meaning(cluster, new_user):
     ann = new_user("ann")
     cluster.sql("""CREATE TABLE sales AS SELECT 'us' AS region, 1 AS n; CREATE TABLE areas AS SELECT 'eu' AS region;
-        GRANT SELECT ON sales, areas TO ann; GRANT CREATE ON SCHEMA main TO ann; ALTER TABLE sales ENABLE ROW LEVEL SECURITY;
-        CREATE POLICY own ON sales USING (region IN (SELECT region FROM areas WHERE n > 0)); ALTER TABLE areas ADD x int""")
+        GRANT SELECT ON sales, areas TO ann; GRANT CREATE ON SCHEMA main TO ann;
+        ALTER TABLE sales ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY own ON sales USING (region IN (SELECT region FROM areas WHERE n > 0));
+        ALTER TABLE areas ADD x int""")
     for change in [
         "ALTER TABLE areas RENAME region TO area",
         "ALTER TABLE areas DROP region",
@@ -137,7 +139,8 @@ def test_no_error_quotes_a_hidden_column(cluster, new_user):
     cluster.sql("""CREATE TABLE staff (
             secret text, a int, b int, c int UNIQUE, PRIMARY KEY (secret, a), UNIQUE (secret, b),
             CHECK (CASE WHEN b = 9 THEN secret::int > 0 END));
-        INSERT INTO staff VALUES ('hidden', 1, 1, 1), ('hidden', 2, 2, 2); GRANT INSERT, ALL (a, b, c) ON staff TO ann""")
+        INSERT INTO staff VALUES ('hidden', 1, 1, 1), ('hidden', 2, 2, 2);
+        GRANT INSERT, ALL (a, b, c) ON staff TO ann""")
     assert ann.postgres("SELECT * EXCLUDE (secret) FROM staff WHERE a = 1") == [(1, 1, 1)]
     pytest.raises(Denied, ann.postgres, "SELECT #1 FROM staff")
     for change in "a = 1", "b = 1", "b = 9":

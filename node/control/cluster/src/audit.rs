@@ -19,12 +19,13 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The first words of the actions that are always logged.
 #[rustfmt::skip]
 const CHANGES: [&str; 12] = [
-    "ALTER", "BACKUP", "COMMENT", "CREATE", "DROP", "GRANT", "REASSIGN", "RESTORE", "REVOKE", "SCHEDULE", "TRUNCATE", "UNDROP",
+    "ALTER", "BACKUP", "COMMENT", "CREATE", "DROP", "GRANT", "REASSIGN", "RESTORE", "REVOKE", "SCHEDULE",
+    "TRUNCATE", "UNDROP",
 ];
 
 /// Those of [`AuditEntry`], as in a CREATE TABLE. A column without a type is VARCHAR.
-pub const COLUMNS: &str = "logged_at TIMESTAMP, user_name, role_name, credential, address, forwarded_for, protocol, gateway, \
-    session, action, objects VARCHAR[], statement, outcome, error, row_count BIGINT";
+pub const COLUMNS: &str = "logged_at TIMESTAMP, user_name, role_name, credential, address, forwarded_for, \
+    protocol, gateway, session, action, objects VARCHAR[], statement, outcome, error, row_count BIGINT";
 
 #[derive(Default, Serialize)]
 pub struct AuditEntry {

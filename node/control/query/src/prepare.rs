@@ -276,7 +276,7 @@ impl Execution<'_> {
         if !facts.tables.is_empty() && !parsed.planned.load(Ordering::Relaxed) {
             // Errors quote the text, so the user's is planned if only its limits differ.
             self.try_plan(
-                if parsed.text.is_some() && parsed.resolution.tables.is_none() { text } else { &sql },
+                if parsed.text.is_some() && !parsed.resolution.is_changed { text } else { &sql },
                 &facts,
                 catalog,
             )
@@ -349,7 +349,7 @@ fn parse(scratch: &Scratch, sql: &str, catalog: &Meta, names: &Names) -> Result<
     if let Some(select) = unnamed_expressions(&tree, &facts) {
         name(&mut tree, &facts, &scratch.unparse(&select.to_json())?);
     }
-    let is_rewritten = keep_limits(&mut tree) || flat.is_some();
+    let is_rewritten = keep_limits(&mut tree) || resolution.is_changed;
     let mut bound = tree.clone();
     let needs_tree = if facts.parameters.is_empty() && !facts.has_time_travel {
         bind(&mut bound, &facts, clock(), &raftduck_sql::Params::default())?;
@@ -427,7 +427,7 @@ fn resolved_in(
         // It would show the extreme values of rows that a view leaves out.
         return Err(StatementError::refused("stats() is not supported with limited rights", "use min() and max()"));
     }
-    if resolution.tables.is_some() {
+    if resolution.is_changed {
         // The limits of size and depth hold for the new tree too.
         *json = std::mem::take(&mut tree).to_json();
         tree = read_tree(json)?;
@@ -435,7 +435,7 @@ fn resolved_in(
     Ok((tree, resolution))
 }
 
-/// The state with only a resolved query's tables. None if the query is as it was written.
+/// The state with only a resolved query's tables. None if all tables may stay.
 pub fn flat_catalog(catalog: &Meta, resolution: &Resolution) -> Option<Meta> {
     let tables = resolution.tables.as_ref()?;
     let mut flat = catalog.with_tables(|_| false);

@@ -205,7 +205,8 @@ impl<'a, E: Environment> Resolver<'a, E> {
         })
     }
 
-    /// A materialized view's own query, if its stored rows would show what policies hide. Fails if its owner may not run that.
+    /// A materialized view's own query, if its stored rows would show what policies hide. Fails if its owner may not
+    /// run that.
     fn filtered(&mut self, view: MaterializedView<'a>, path: &SearchPath) -> Result<Option<Query>, E::Error> {
         let (access, name) = (&self.catalog.access, &view.object.name);
         self.readers.push(self.scope.path.rights.clone());

@@ -128,7 +128,7 @@ impl Values<'_> {
         permitted(&facts)?;
         self.check_rows(&tree)?;
         // Compared as text, because a second tree would take as much memory again.
-        let written = (!has_defaults && resolution.tables.is_none()).then(|| tree.to_json());
+        let written = (!has_defaults && !resolution.is_changed).then(|| tree.to_json());
         bind(&mut tree, &facts, self.clock, params)?;
         cells::cast_each(scratch, &mut tree, self.table, self.positions, self.cast)?;
         let bound = tree.to_json();
