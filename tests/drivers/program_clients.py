@@ -28,7 +28,7 @@ def psql(server: Server, table: str) -> Report:
     yield "connect", run_psql(server, "SELECT current_database()")
     yield "create", run_psql(server, f"CREATE TABLE {table} ({COLUMNS}); {count}")
     yield "load", run_psql(server, f"\\copy {table} FROM stdin CSV\n{CSV}\\.\n{count}")
-    assert f"|{table}|table|tester" in run_psql(server, "\\d")
+    assert f"|{table}|table|admin" in run_psql(server, "\\d")
     yield "list", ",".join(line.split("|")[0] for line in run_psql(server, f"\\d {table}").splitlines())
     price = f"SELECT price FROM {table} WHERE id = $1 AND name = $2"
     yield "parameters", run_psql(server, f"{price} \\bind 7 'it''s 7' \\g")

@@ -104,7 +104,7 @@ def odbc(server: Server, table: str) -> Report:
         assert table in [row.table_name for row in cursor.tables()]
         return [row.column_name for row in cursor.columns(table)]
 
-    login = {"server": "127.0.0.1", "port": server.port, "database": "raftduck", "uid": "tester", "pwd": server.token}
+    login = {"server": "127.0.0.1", "port": server.port, "database": "raftduck", "uid": "admin", "pwd": server.token}
     return dbapi(
         pyodbc.connect(driver="PostgreSQL Unicode", **login),
         table,
@@ -219,7 +219,7 @@ def pgcli(server: Server, table: str) -> Report:
     """Uses the part of pgcli that is below its prompt, with all that its completion asks for."""
     from pgcli.pgexecute import PGExecute
 
-    client = PGExecute("raftduck", "tester", server.token, "127.0.0.1", server.port)
+    client = PGExecute("raftduck", "admin", server.token, "127.0.0.1", server.port)
 
     def columns(_: object) -> list[str]:
         for ask in (client.views, client.view_columns, client.foreignkeys, client.functions, client.datatypes):

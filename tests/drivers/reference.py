@@ -17,7 +17,7 @@ UNPRIVILEGED = ["unshare", "--map-user=1000", "--map-group=1000"] if os.getuid()
 
 def initialize(server: Server, folder: Path) -> None:
     (folder / "password").write_text(server.token)
-    options = ["--username=tester", "--auth=scram-sha-256", f"--pwfile={folder}/password", "--no-sync"]
+    options = ["--username=admin", "--auth=scram-sha-256", f"--pwfile={folder}/password", "--no-sync"]
     locale = ["--encoding=UTF8", "--locale-provider=builtin", "--locale=C", "--builtin-locale=C.UTF-8"]
     subprocess.run(
         [*UNPRIVILEGED, PROGRAMS / "initdb", *options, *locale, folder / "data"], check=True, capture_output=True

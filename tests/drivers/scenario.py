@@ -43,12 +43,12 @@ class Server:
     token: str
 
     def url(self, scheme: str = "postgresql") -> str:
-        return f"{scheme}://tester:{self.token}@127.0.0.1:{self.port}/raftduck"
+        return f"{scheme}://admin:{self.token}@127.0.0.1:{self.port}/raftduck"
 
     def environment(self) -> dict[str, str]:
         """The environment of a client that is a program of its own."""
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("PG")}
-        login = {"PGUSER": "tester", "PGPASSWORD": self.token, "PGDATABASE": "raftduck"}
+        login = {"PGUSER": "admin", "PGPASSWORD": self.token, "PGDATABASE": "raftduck"}
         return inherited | login | {"PGHOST": "127.0.0.1", "PGPORT": str(self.port)}
 
 

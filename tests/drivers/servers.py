@@ -156,7 +156,7 @@ def debezium(folder):
         topic.prefix=shop
         database.hostname=127.0.0.1
         database.port={POSTGRES}
-        database.user=tester
+        database.user=admin
         database.password={SECRET}
         database.dbname=raftduck"""
     files = properties(folder / "worker", worker), properties(folder / "connector", connector)
@@ -166,7 +166,7 @@ def debezium(folder):
 def minio(folder):
     command = [TOOLS / "minio/bin/minio", "server", "data", "--address", f"127.0.0.1:{MINIO}"]
     quiet = dict.fromkeys(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"], "off")
-    return Daemon(folder, MINIO, command, MINIO_ROOT_USER="tester", MINIO_ROOT_PASSWORD=SECRET, **quiet)
+    return Daemon(folder, MINIO, command, MINIO_ROOT_USER="admin", MINIO_ROOT_PASSWORD=SECRET, **quiet)
 
 
 class Cluster(Database):
@@ -176,7 +176,7 @@ class Cluster(Database):
         (folder / "secret").write_text(SECRET + SECRET)
         secret, self.port = f"--cluster-token-file={folder}/secret", port
         stores = ",".join(f"127.0.0.1:{port + number}" for number in range(2, 5))
-        keys = {"RAFTDUCK_TOKEN": SECRET, "AWS_ACCESS_KEY_ID": "tester", "AWS_SECRET_ACCESS_KEY": SECRET}
+        keys = {"RAFTDUCK_TOKEN": SECRET, "AWS_ACCESS_KEY_ID": "admin", "AWS_SECRET_ACCESS_KEY": SECRET}
 
         def start(role, port, *more):
             command = [RAFTDUCK, role, f"--listen=127.0.0.1:{port}", "--memory=1GiB", secret, *more]

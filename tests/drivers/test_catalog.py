@@ -29,15 +29,15 @@ PSQL = {
     r"\d+ depot.priced": "FROM depot.parts",
     r"\d depot.numbers": "bigint|7|1|",
     r"\dt+ depot.*": "it's all",
-    r"\di depot.*": "depot|parts_pkey|index|tester|parts",
+    r"\di depot.*": "depot|parts_pkey|index|admin|parts",
     r"\dT+ depot.*": "small\nlarge",
     r"\dp depot.*": "depot|priced|view",
     r"\df array_recv": "pg_catalog|array_recv",
     r"\sv depot.priced": "CREATE OR REPLACE VIEW depot.priced AS",
-    r"\dn": "depot|tester",
-    r"\du": "tester",
+    r"\dn": "depot|admin",
+    r"\du": "admin",
     r"\dx": "installed extensions",
-    r"\l": "raftduck|tester|UTF8",
+    r"\l": "raftduck|admin|UTF8",
 }
 
 # A tool, its statements, and their rows.
@@ -108,7 +108,7 @@ TOOLS = [
     (
         "DBeaver",
         "SET search_path = depot; SELECT current_schema(),session_user; SHOW search_path",
-        "depot|tester\ndepot",
+        "depot|admin\ndepot",
     ),
     (
         "DBeaver",

@@ -24,7 +24,7 @@ def test_dbt_runs_twice(server: Server, tmp_path: Path) -> None:
     run_psql(server, "UPDATE landing.orders SET amount = amount * 2; INSERT INTO landing.orders VALUES (4, 5)")
     assert run() == ["3|85.00", "1|10.00", "3|60.00", "4|5.00"]
     relations = run_psql(server, "\\dtv shop.*").split()
-    assert relations == ["shop|history|table|tester", "shop|paid|view|tester", "shop|total|table|tester"]
+    assert relations == ["shop|history|table|admin", "shop|paid|view|admin", "shop|total|table|admin"]
 
 
 @pytest.mark.full

@@ -33,7 +33,7 @@ VALUES = {
     """'{"a": [1, 2]}'::jsonb #>> '{a,1}', jsonb_typeof('1'), jsonb_build_object('a', 1)""": ("2", "number", {"a": 1}),
     "json_agg(x ORDER BY x DESC) FILTER (WHERE x > 1) FROM generate_series(1, 3) x": ([3, 2],),
     "'int4'::regtype::text, 'pg_class'::regclass::oid, to_regclass('nothing')": ("integer", 1259, None),
-    "current_user, pg_catalog.current_setting('DateStyle'), left(version(), 10)": ("tester", "ISO, MDY", "PostgreSQL"),
+    "current_user, pg_catalog.current_setting('DateStyle'), left(version(), 10)": ("admin", "ISO, MDY", "PostgreSQL"),
 }
 REFUSED = {
     "SELECT 1e-30::float8::numeric": "18 decimal places",

@@ -21,7 +21,7 @@ def test_dlt(either, run):
 
 
 def test_singer(either, tmp_path):
-    login = {"host": "127.0.0.1", "port": either.port, "user": "tester", "password": either.token}
+    login = {"host": "127.0.0.1", "port": either.port, "user": "admin", "password": either.token}
     (tmp_path / "config").write_text(json.dumps(login | {"database": "raftduck"}))
 
     def load(version, properties, records):

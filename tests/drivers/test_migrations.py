@@ -43,7 +43,7 @@ def test_alembic(either, run, tmp_path):
     assert run_psql(either, "SELECT id FROM league.player WHERE since <= now() ORDER BY id").split() == ["1", "2"]
     run_psql(either, "DROP TABLE not_in_league")
     alembic("downgrade", "base")
-    assert run_psql(either, "\\dt league.*") == "league|alembic_version|table|tester"
+    assert run_psql(either, "\\dt league.*") == "league|alembic_version|table|admin"
 
 
 MODELS = """

@@ -14,7 +14,7 @@ def test_sqlmesh(either, run, tmp_path):
         run(TOOLS / "sqlmesh/bin/sqlmesh", *arguments, SQLMESH__DISABLE_ANONYMIZED_ANALYTICS="true")
 
     sqlmesh("init", "postgres")
-    login = {"host": "127.0.0.1", "port": either.port, "user": "tester", "password": either.token}
+    login = {"host": "127.0.0.1", "port": either.port, "user": "admin", "password": either.token}
     gateways = {"own": {"connection": login | {"type": "postgres", "database": "raftduck"}}}
     (tmp_path / "config.yaml").write_text(json.dumps({"gateways": gateways, "model_defaults": {"dialect": "postgres"}}))
     for name, kind in ("keyed", "INCREMENTAL_BY_UNIQUE_KEY"), ("versioned", "SCD_TYPE_2_BY_TIME"):

@@ -5,7 +5,7 @@ raftduck:
       type: postgres
       host: 127.0.0.1
       port: "{{ env_var('PGPORT') | as_number }}"
-      user: tester
+      user: admin
       password: "{{ env_var('PGPASSWORD') }}"
       dbname: raftduck
       schema: shop

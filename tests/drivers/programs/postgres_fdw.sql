@@ -1,7 +1,7 @@
 CREATE EXTENSION postgres_fdw;
 CREATE SERVER raftduck FOREIGN DATA WRAPPER postgres_fdw
     OPTIONS (host '127.0.0.1', port '{port}', dbname 'raftduck', batch_size '50');
-CREATE USER MAPPING FOR PUBLIC SERVER raftduck OPTIONS (user 'tester', password '{token}');
+CREATE USER MAPPING FOR PUBLIC SERVER raftduck OPTIONS (user 'admin', password '{token}');
 IMPORT FOREIGN SCHEMA {schema} LIMIT TO ({table}) FROM SERVER raftduck INTO public;
 
 SELECT 'connect ' || foreign_server_name AS report FROM information_schema.foreign_tables;

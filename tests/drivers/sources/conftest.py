@@ -24,7 +24,7 @@ def certificate(tmp_path_factory):
 def new_cluster(tmp_path, tmp_path_factory, certificate):
     secure = f"@127.0.0.1:{KAFKA_TLS}?sslrootcert={certificate.parent}/authority"
     connections = {
-        "shop": f"postgres://tester:{SECRET}@127.0.0.1:{POSTGRES},127.0.0.1:{STANDBY}/raftduck",
+        "shop": f"postgres://admin:{SECRET}@127.0.0.1:{POSTGRES},127.0.0.1:{STANDBY}/raftduck",
         "bus": f"kafka://127.0.0.1:{KAFKA}?registry=http://127.0.0.1:{REGISTRY}/apis/ccompat/v6",
         "scram": f"kafka://me:{SECRET}{secure}&sasl=scram-sha-512",
         "plain": f"kafka://me:{SECRET}{secure}&sasl=plain&sslrootcert={certificate}",

@@ -15,4 +15,4 @@ def test_kafka(tmp_path, certificate):
 
 
 def test_postgres(shop):
-    bench(f"--postgres=postgres://tester:{servers.SECRET}@127.0.0.1:{shop.port}/raftduck")
+    bench(f"--postgres=postgres://admin:{servers.SECRET}@127.0.0.1:{shop.port}/raftduck")

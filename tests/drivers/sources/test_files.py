@@ -75,7 +75,7 @@ def test_a_bucket_through_faults(cluster, restore, tmp_path):
 
     with servers.minio(tmp_path) as server, pytest.MonkeyPatch.context() as patch:
         patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
-        bucket = fs.S3FileSystem(access_key="tester", secret_key=SECRET, **options)
+        bucket = fs.S3FileSystem(access_key="admin", secret_key=SECRET, **options)
         eventually(lambda: bucket.create_dir("lake"))
         cluster.sql("CREATE TABLE t (n int); CREATE SOURCE s FROM FILES 'lake/in/' INTO t WITH (poll_interval '1s')")
         for process in [*cluster.workers, server, *cluster.gateways]:

@@ -43,8 +43,10 @@ impl Snapshot<'_> {
         self.role_oids().iter().map(move |(name, id)| {
             let (role, is_own) = (access.role(name).unwrap_or(&token), *name == self.rights.user);
             let rights = if is_own { self.rights.clone() } else { access.rights(name) };
+            // A token may have the name of a role that it does not have.
+            let itself = (access.role(name).is_none() || rights.roles.contains(name)).then_some(*id);
             let oids =
-                |names: &BTreeSet<String>| Vec::from_iter(names.iter().map(|name| self.role_oid(name)).chain([*id]));
+                |names: &BTreeSet<String>| Vec::from_iter(names.iter().map(|name| self.role_oid(name)).chain(itself));
             let holder =
                 oids(&rights.roles).into_iter().map(|oid| oid.to_string()).chain(is_own.then(|| OWN.to_owned()));
             let settings = Vec::from_iter(role.settings.iter().map(|(name, value)| format!("{name}={value}")));
