@@ -62,6 +62,7 @@ pub async fn run(options: &SourcesOptions, target: &Target) -> Result<()> {
     }
     if options.postgres.is_some() {
         let mut database = Database::connect(&connections, "shop").await?;
+        database.execute("SET search_path = public").await?;
         let measured = bench.postgres(&mut database, options.rows).await;
         let clean_up = format!("DROP PUBLICATION IF EXISTS {name}; DROP TABLE IF EXISTS {name}");
         measured.and(bench.execute("DROP SOURCE IF EXISTS bench").await).and(database.execute(&clean_up).await)?;

@@ -103,6 +103,15 @@ def test_views_and_schedules_end_with_their_owners_rights(cluster, new_user):
     cluster.command("queue", "unschedule", "raftduck.sql", "tick")
 
 
+def test_a_schedule_ends_with_its_line_in_the_file(cluster, folder):
+    with User(cluster, "any", "token-of-a-line") as line:
+        job = {"payload": {"sql": "SELECT 1"}, "attempts": 1}
+        line.request("PUT /v1/queues/raftduck.sql/schedules/line", {"every_ms": 1000, "job": job})
+    (folder / "tokens").write_text((folder / "tokens").read_text().replace("write", "read"))
+    cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE last_failure LIKE '%author line have ended%'", [(True,)])
+    cluster.command("queue", "unschedule", "raftduck.sql", "line")
+
+
 def test_listings(cluster, new_user):
     ann = new_user("ann", "CREATEROLE")
     cluster.sql("""CREATE TABLE listed (a int, b int); CREATE TABLE unlisted (a int);

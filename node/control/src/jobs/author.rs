@@ -52,7 +52,8 @@ pub(super) async fn bearer_of(
     let (caller, role) =
         (token.map_or(Caller::Anonymous, Caller::Token), if is_admin { Role::Admin } else { Role::Write });
     // A token is replaced by one of the same name. One without a name is its built-in role, which stays.
-    let role = match tokens.filter(|tokens| !tokens.is_open() && name != role.name()) {
+    // A gateway without the file cannot tell.
+    let role = match tokens.filter(|tokens| tokens.has_file() && name != role.name()) {
         Some(tokens) => {
             let same = tokens.bearers().into_iter().filter(|now| now.caller == caller || now.name() == name);
             let now = same.filter(|now| now.has_all_of(Role::Write)).map(|now| now.role).max();

@@ -190,6 +190,10 @@ impl Auth {
         found.cloned().ok_or_else(|| Problem::new(Code::Unauthorized, "the token is not known, or no longer"))
     }
 
+    pub fn has_file(&self) -> bool {
+        self.file.is_some()
+    }
+
     /// The bearers of all tokens.
     pub fn bearers(&self) -> Vec<Bearer> {
         self.tokens.borrow().iter().flatten().map(|(_, bearer)| bearer.clone()).collect()
