@@ -104,11 +104,14 @@ def test_views_and_schedules_end_with_their_owners_rights(cluster, new_user):
 
 
 def test_a_schedule_ends_with_its_line_in_the_file(cluster, folder):
+    cluster.sql("CREATE TABLE beats (n int)")
     with User(cluster, "any", "token-of-a-line") as line:
-        job = {"payload": {"sql": "SELECT 1"}, "attempts": 1}
+        job = {"payload": {"sql": "INSERT INTO beats VALUES (1)"}, "attempts": 1}
         line.request("PUT /v1/queues/raftduck.sql/schedules/line", {"every_ms": 1000, "job": job})
     (folder / "tokens").write_text((folder / "tokens").read_text().replace("write", "read"))
-    cluster.expect("SELECT count(*) > 0 FROM raftduck.jobs WHERE last_failure LIKE '%author line have ended%'", [(True,)])
+    cluster.expect(
+        "SELECT count(*) > 0 FROM raftduck.jobs WHERE last_failure LIKE '%author line have ended%'", [(True,)]
+    )
     cluster.command("queue", "unschedule", "raftduck.sql", "line")
 
 
