@@ -85,7 +85,8 @@ impl Effects for SimulatedEffects<'_> {
         if world.quota_reached_for.is_some_and(|none| kind.kind == none) {
             return Err(refusal(403, "exceeded quota"));
         }
-        if let Ok(k8s_openapi::ByteString(password)) = serde_json::from_value(object["data"]["password"].clone()) {
+        if let Ok(Some(k8s_openapi::ByteString(password))) = serde_json::from_value(object["data"]["password"].clone())
+        {
             world
                 .gateways
                 .passwords
