@@ -4,13 +4,13 @@
 use bytes::BytesMut;
 use jiff::tz::TimeZone;
 use libfuzzer_sys::fuzz_target;
+use raftduck_auth::scram::{Challenge, Salt};
 use raftduck_fuzz::write_seeds;
 use raftduck_postgres_codec::command::{self, Command, Local};
 use raftduck_postgres_codec::copy::decode::Decoder;
 use raftduck_postgres_codec::lexer::Lexer;
 use raftduck_postgres_codec::message;
 use raftduck_postgres_codec::parameter::Parameter;
-use raftduck_auth::scram::{Challenge, Salt};
 use raftduck_postgres_codec::types::{Column, TYPES};
 use raftduck_postgres_codec::value::Format;
 
