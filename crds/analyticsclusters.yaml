@@ -23,7 +23,7 @@ spec:
       jsonPath: .spec.workers.replicas
       name: Desired
       type: integer
-    - jsonPath: .spec.partitions
+    - jsonPath: .status.partitionMap.partitions
       name: Partitions
       type: integer
     - description: Partitions with fewer copies than specified.
@@ -605,15 +605,11 @@ spec:
                     type: string
                 type: object
               partitions:
-                default: 12
-                description: 'The number of partitions, which can never change: four times the most workers there will ever be.'
+                description: A fixed number of partitions, which can be raised. If absent, there are 12 at first, which split as the cluster grows.
                 format: int32
                 maximum: 4096.0
                 minimum: 1.0
                 type: integer
-                x-kubernetes-validations:
-                - messageExpression: '''partitions cannot be changed: there are always %d; to have more, make another cluster and copy the rows''.format([oldSelf])'
-                  rule: self == oldSelf
               paused:
                 default: false
                 description: If true, the operator only reports the status, and keeps volumes if whenDeleted is Retain.
@@ -626,8 +622,6 @@ spec:
                 x-kubernetes-validations:
                 - messageExpression: '''replicationFactor must be 1, 3 or 5, not %d: an even number survives no more than the one below it''.format([self])'
                   rule: self in [1, 3, 5]
-                - messageExpression: '''this release cannot change replicationFactor: it is %d''.format([oldSelf])'
-                  rule: self == oldSelf
               tls:
                 description: Encryption between the cluster's processes. For that of clients, see control.tls. If absent, there is none.
                 properties:
@@ -794,6 +788,14 @@ spec:
                       className:
                         description: The volume's storage class. If absent, the Kubernetes cluster's default.
                         type: string
+                      maxSize:
+                        description: If set, a volume with less than a quarter free grows by half, up to this size.
+                        maxLength: 32
+                        minLength: 1
+                        type: string
+                        x-kubernetes-validations:
+                        - message: write the size as a number and Gi or Ti, such as 1Ti
+                          rule: isQuantity(self)
                       replaceLost:
                         default: Never
                         description: Whether a lost volume is replaced automatically.
@@ -992,6 +994,11 @@ spec:
                   moving:
                     default: 0
                     description: Partitions of which a copy is being moved.
+                    format: int32
+                    type: integer
+                  partitions:
+                    default: 0
+                    description: The number of partitions.
                     format: int32
                     type: integer
                   underReplicated:

@@ -4,6 +4,7 @@ pub(crate) mod bootstrap;
 pub(crate) mod finalise;
 pub(crate) mod pass_over;
 pub(crate) mod recover;
+pub(crate) mod resize;
 pub(crate) mod store;
 
 use raftduck_wire::admin::AdminClient;

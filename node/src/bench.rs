@@ -5,6 +5,9 @@ use std::convert::identity;
 use raftduck_bench::{BackupBaseline, BackupOptions, Benchmark, Scale, ScaleOptions, Target};
 use raftduck_control::ConnectionSettings;
 use raftduck_engine::resources::Machine;
+use raftduck_wire::admin::AdminClient;
+use raftduck_wire::client::direct_to_workers;
+use raftduck_wire::credential::Credential;
 
 use crate::cli::LocalOptions;
 use crate::cli::bench::{BenchCommand, On, ScaleClusters};
@@ -88,9 +91,11 @@ async fn on_new_cluster<T>(
     let plan = local::plan(options, &folder.path().join("cluster"), "warn", &stop).await?;
     let mut local = LocalCluster::start(configure(plan), &stop).await?;
     let plan = &local.plan;
+    let credential = Credential::new(&plan.data_folder.cluster_token()?);
     let target = Target {
         url: plan.url(),
         token: plan.token.clone(),
+        admin: AdminClient::new(direct_to_workers(&credential).build()?, credential),
         workers: plan.workers,
         replicas: REPLICAS,
         worker_memory: plan.shares.worker.0,

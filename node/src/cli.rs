@@ -29,7 +29,7 @@ pub(crate) mod sources;
 mod spill;
 mod tls;
 
-use admin::{AdminOptions, PassOverOptions, RecoverOptions, StoreCommand};
+use admin::{AdminOptions, PassOverOptions, RecoverOptions, ResizeOptions, StoreCommand};
 use backup::{BackupCommand, RestoreOptions};
 use bench::BenchCommand;
 use data::{ChangesOptions, DumpOptions, ExportOptions, IngestOptions, SqlOptions};
@@ -123,6 +123,8 @@ pub(crate) enum Command {
     /// Drains or retires a store, or says whether it is safe to remove.
     #[command(subcommand)]
     Store(StoreCommand),
+    /// Splits partitions or changes the replication factor, while the cluster serves. Without options, shows both.
+    Resize(ResizeOptions),
     /// Completes an upgrade: from then on, the cluster rejects older releases.
     Finalise(AdminOptions),
     /// Skips a log entry that no store can apply. First shows what it contains.
@@ -217,9 +219,9 @@ pub(crate) struct BootstrapOptions {
         value_name = "HOST:PORT,…"
     )]
     pub stores: Vec<String>,
-    /// The number of partitions, which cannot be changed later: four times the most workers there will be.
-    #[arg(long, env = "RAFTDUCK_PARTITIONS", default_value_t = 12)]
-    pub partitions: u32,
+    /// A fixed number of partitions. Without it there are 12 at first, which split as the cluster grows.
+    #[arg(long, env = "RAFTDUCK_PARTITIONS")]
+    pub partitions: Option<u32>,
     /// Copies of each partition.
     #[arg(long, env = "RAFTDUCK_REPLICATION", default_value_t = 3)]
     pub replication: u32,

@@ -19,7 +19,7 @@ mod shutdown;
 
 use std::process::ExitCode;
 
-use admin::{bootstrap, finalise, pass_over, recover, store};
+use admin::{bootstrap, finalise, pass_over, recover, resize, store};
 use clap::CommandFactory;
 use cli::{Cli, Command};
 use client::status::{self, Section};
@@ -103,6 +103,7 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Stores(options) => status::run(options, Section::Stores).await,
         Command::Partitions(options) => status::run(options, Section::Partitions).await,
         Command::Store(command) => store::run(command).await,
+        Command::Resize(options) => resize::run(options).await,
         Command::Finalise(options) => finalise::run(options).await,
         Command::PassOver(options) => pass_over::run(options).await,
         Command::Recover(options) => recover::run(options).await,

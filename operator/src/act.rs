@@ -56,9 +56,10 @@ impl Kubernetes<'_> {
             }
             Step::DeletePod { ordinal, pod } => self.delete_pod(*ordinal, pod).await?,
             Step::EndRestart(store) => plane.order(&Order::EndRestart(*store)).await?,
+            Step::Resize(request) => plane.order(&Order::Resize(*request)).await?,
             Step::Finalise(level) => plane.order(&Order::Finalise(*level)).await?,
-            Step::Grow(claim) => {
-                let size = &self.cluster.workers.storage.size;
+            Step::Grow(claim, size) => {
+                let size = size.to_quantity();
                 let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
                 self.merge_patch::<PersistentVolumeClaim>(&claim.to_string(), &patch).await?;
             }

@@ -13,16 +13,16 @@ use crate::observe::Observed;
 use crate::validate::Cluster;
 
 mod claims;
-mod conflicts;
 mod origin;
+mod resize;
 mod rollout;
 mod size;
 mod step;
 mod stores;
 
 pub(crate) use claims::{held_by_pods, keep_volumes};
-pub(crate) use conflicts::keep_fixed_settings;
 pub use origin::{OriginError, origin};
+pub(crate) use resize::keep_fixed_settings;
 pub use step::Step;
 
 /// From this level on, a store reports its cluster's UUID even while it is still opening its volume.
@@ -104,6 +104,7 @@ pub fn decide(cluster: &Cluster, uuid: Uuid, observed: &Observed) -> Decision {
     }
     claims::decide(cluster, observed, &mut decision);
     if observed.stores.meta.is_some() {
+        resize::decide(cluster, observed, &mut decision);
         stores::decide(cluster, observed, &mut decision);
     } else {
         stores::bootstrap(cluster, uuid, observed, &mut decision);

@@ -30,6 +30,18 @@ const UNITS: [(&str, u64); 12] = [
 ];
 
 impl Bytes {
+    /// As Kubernetes reads it, in Gi if that is exact.
+    pub(crate) fn to_quantity(self) -> String {
+        if self.0.is_multiple_of(1 << 30) { format!("{}Gi", self.0 >> 30) } else { self.0.to_string() }
+    }
+
+    /// The size that a volume of this size should get if it has so many bytes left: half as much again, in whole GiB.
+    pub(crate) fn grown_for(self, free: u64) -> Option<Self> {
+        (free < self.0 / 4).then(|| Self(self.0.saturating_add(self.0 / 2).div_ceil(1 << 30).saturating_mul(1 << 30)))
+    }
+}
+
+impl Bytes {
     pub(crate) fn mebibytes(self) -> u64 {
         self.0.div_ceil(1 << 20)
     }

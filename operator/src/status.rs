@@ -73,6 +73,7 @@ fn partition_map(observed: &Observed) -> Option<PartitionMapStatus> {
     Some(PartitionMapStatus {
         epoch: meta.epoch.to_string(),
         under_replicated: count(observed.under_replicated(meta)),
+        partitions: count(meta.partitions.len()),
         moving: count(meta.all_partitions().filter(|partition| partition.change.is_some()).count()),
         without_leader: count(groups.saturating_sub(usize::try_from(led).unwrap_or(usize::MAX))),
     })

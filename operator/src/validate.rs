@@ -32,7 +32,7 @@ pub struct Cluster {
     pub workers: Workers,
     pub control: Control,
     /// The number of partitions, 1 to 4096.
-    pub partitions: u16,
+    pub partitions: Option<u16>,
     /// Copies of each partition: 1, 3 or 5, and at most the number of workers.
     pub replication_factor: u8,
     pub desired_state: DesiredState,
@@ -68,6 +68,7 @@ pub struct Workers {
     pub storage: api::Storage,
     /// The size of each volume, parsed from `storage`.
     pub volume_size: Bytes,
+    pub max_volume_size: Option<Bytes>,
     pub resources: ResourceRequirements,
     /// DuckDB's memory. None if it depends on the container's limit.
     pub memory: Option<Bytes>,
@@ -183,7 +184,7 @@ impl Cluster {
             namespace: Namespace::new(namespace).map_err(at("metadata.namespace"))?,
             image: parts::image(spec)?,
             control: parts::control(&spec.control)?,
-            partitions: parts::in_range("spec.partitions", spec.partitions, 1, 4096)?,
+            partitions: spec.partitions.map(|count| parts::in_range("spec.partitions", count, 1, 4096)).transpose()?,
             replication_factor: replication_factor(spec.replication_factor, workers.replicas)?,
             desired_state: spec.desired_state,
             paused: spec.paused,

@@ -20,6 +20,7 @@ use crate::load::{LargeUpdates, Load, LoadConfig, OF_UPDATES, Updates};
 use crate::probe::Probe;
 use crate::reader::{OF_LOAD, READ_TIMEOUT, ReadStats, Reader};
 use crate::rollups::{self, Rollups};
+use crate::transfers::Transfers;
 use crate::{check, content, wait};
 
 /// The delay between the second gateway and the workers, in each direction.
@@ -30,6 +31,8 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 const COLUMNS: usize = 20;
 /// By how much a clock is wrong: three times as long as idempotency keys are remembered.
 const DAYS: i64 = 3;
+/// The first and the last number of partitions of a cluster that grows, and how many more each fault interrupts.
+const GROWTH: (u32, u32, u32) = (3, 24, 4);
 
 /// One fault of each kind, in about a minute.
 const SHORT_ROUND: &[Fault] = &[
@@ -80,6 +83,8 @@ pub struct ChaosConfig {
     pub workers: u16,
     /// Whether each fault interrupts a large UPDATE. Beside the load on two cores, each takes about a minute.
     pub large_updates: bool,
+    /// Whether the cluster begins with 3 partitions, and gets 3 more workers and 24 partitions during the faults.
+    pub grows: bool,
 }
 
 impl ChaosConfig {
@@ -94,6 +99,7 @@ impl ChaosConfig {
             jobs: 0,
             workers: 3,
             large_updates: false,
+            grows: false,
         }
     }
 
@@ -127,9 +133,16 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
         for &fault in &config.round {
             run.fault(fault).await.with_context(|| format!("{fault}\n{}", run.cluster.logs()))?;
         }
-        if start.elapsed() >= config.duration && run.jobs.completed() >= config.jobs {
+        if start.elapsed() >= config.duration && run.jobs.completed() >= config.jobs && run.partitions.is_none() {
             break;
         }
+    }
+    if config.grows {
+        println!(
+            "{} workers, {}",
+            run.cluster.worker_addresses().len(),
+            run.cluster.resize(&["--partitions", &GROWTH.1.to_string()]).await?.lines().last().unwrap_or_default()
+        );
     }
     // If all stores are killed, they may forget changes that a watcher has yet to see.
     let counted = run.counters.stop().await;
@@ -147,6 +160,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
         recorder,
         jobs,
         alterations,
+        transfers,
         mut gaps,
         ..
     } = run;
@@ -168,6 +182,8 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     let steps = failures.of(counted).unwrap_or_default();
     let checked = failures.of(check::exactly_once(&client, &written).await).unwrap_or_default();
     let jobs = failures.of(jobs.stop().await);
+    let transfers = failures.of(transfers.stop().await);
+    failures.unless(transfers != Some(0), || "no transfer was acknowledged".to_owned());
     let probed = failures.of(probe.check(&client).await).unwrap_or_default();
     let conversions = failures.of(alterations.stop_and_verify(&cluster).await).unwrap_or_default();
     for table in ["load", "probe", "updated", "registers", "large"] {
@@ -187,6 +203,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
         println!("{jobs} jobs done, each once, under {leases} leases");
     }
     println!("{} large updates were interrupted, and done by a retry", large_updates.resumed);
+    println!("{} transfers kept their sum", transfers.unwrap_or_default());
     println!("{conversions} renames and changes of type");
     println!("{updated} rows updated, {steps} steps of counters watched");
     println!(
@@ -230,10 +247,13 @@ struct Run {
     counters: Counters,
     alterations: Alterations,
     jobs: JobLoad,
+    transfers: Transfers,
     cluster: Cluster,
     /// Rows that were acknowledged by the time of the last fault.
     rows: u64,
     columns: usize,
+    /// The number of partitions that was asked for, while the cluster has to grow further.
+    partitions: Option<u32>,
     /// The longest time without an acknowledgement, for each partition that lost its leader.
     gaps: Vec<Duration>,
 }
@@ -242,6 +262,7 @@ impl Run {
     async fn start(config: ChaosConfig) -> Result<Self> {
         let cluster = ClusterConfig {
             workers: config.workers,
+            partitions: if config.grows { GROWTH.0 } else { ClusterConfig::default().partitions },
             controls: 2,
             fault_injection: true,
             apply_settings: ClusterConfig::MIXED_APPLY_SETTINGS,
@@ -252,7 +273,7 @@ impl Run {
         let cluster = Cluster::start_with(cluster).await?;
         cluster.delay_control(1, LATENCY)?;
         cluster.retrying_client()?.ddl(content::CREATE).await?;
-        let probe = Probe::new(&cluster).await?;
+        let probe = Probe::after_splits(&cluster, if config.grows { GROWTH.0 } else { 0 }).await?;
         let attempt = Duration::from_secs(10);
         let controls = [cluster.client_of(0, attempt)?, cluster.client_of(1, attempt)?];
         let load = LoadConfig {
@@ -280,6 +301,7 @@ impl Run {
             reader: Reader::start(cluster.client_of(1, READ_TIMEOUT)?, queries.collect()),
             recorder: Recorder::start(&controls, history).await,
             counters: Counters::start(&controls),
+            transfers: Transfers::start(&cluster.retrying_client()?, &controls).await?,
             alterations: Alterations::start(&controls, Duration::from_secs(3)).await?,
             jobs: JobLoad::start(&controls, config.seed, if config.jobs > 0 { 48 } else { 6 }).await?,
             load,
@@ -289,6 +311,7 @@ impl Run {
             cluster,
             rows: 0,
             columns: 0,
+            partitions: config.grows.then_some(GROWTH.0),
             gaps: Vec::new(),
             config,
         })
@@ -313,6 +336,7 @@ impl Run {
         if self.config.large_updates {
             self.large_updates.begin().await?;
         }
+        self.grow().await?;
         // No waiting between this and the fault: the write might end in between.
         let (in_flight, moment) = (self.load.wait_for_request().await?, Instant::now());
         fault.inject(&mut self.cluster)?;
@@ -337,6 +361,19 @@ impl Run {
             self.large_updates.complete().await?;
         }
         Ok(())
+    }
+
+    /// Begins the next splits, and adds a worker. Returns at the first cut, so that the fault meets the others.
+    async fn grow(&mut self) -> Result<()> {
+        let ((_, last, step), Some(asked)) = (GROWTH, self.partitions) else { return Ok(()) };
+        let (before, wanted) = (self.cluster.status().await?.partitions.len(), last.min(asked + step));
+        self.cluster.resize(&["--no-wait", "--partitions", &wanted.to_string()]).await?;
+        self.partitions = (wanted < last).then_some(wanted);
+        if self.cluster.worker_addresses().len() < usize::from(self.config.workers) + 3 {
+            self.cluster.add_worker()?;
+        }
+        let has_split = async || (self.cluster.status().await.ok()?.partitions.len() > before).then_some(());
+        wait::until("a partition splits", 2 * TIMEOUT, has_split).await
     }
 
     /// A worker that is behind gets no leaders, and the load does not wait for it. So it may need a pause to catch up.

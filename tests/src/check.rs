@@ -118,13 +118,17 @@ pub async fn replicas_are_equal(cluster: &Cluster, table: &str) -> Result<()> {
     // The sum is needed too, because a duplicated row cancels itself out in the exclusive or.
     // Neither may be NULL, whose bytes are arbitrary.
     let sql = format!("SELECT count(*), ifnull(bit_xor(hash(t)), 0), ifnull(sum(hash(t)::HUGEINT), 0) FROM {table} t");
-    for partition in 1..=cluster.partitions() {
+    let replicated = cluster.partitions() + 1;
+    let partitions =
+        Vec::from_iter(cluster.status().await?.partitions.iter().map(|it| it.id).filter(|id| *id != replicated));
+    let splits = partitions.len() as u32 - cluster.partitions();
+    for partition in partitions {
         let (holders, readings) =
             wait::until(&format!("partition {partition}'s replicas reach the same index"), TIMEOUT, async || {
                 let mut readings: Vec<ReplicaResult> = Vec::new();
                 let holders = holders(&cluster.status().await.ok()?, partition)?;
                 for address in &holders {
-                    readings.push(replica::query(address, &info, partition, &sql).await.ok()?);
+                    readings.push(replica::query(address, &info, partition, splits, &sql).await.ok()?);
                 }
                 let first = readings.first()?.index?;
                 readings.iter().all(|reading| reading.index == Some(first)).then_some((holders, readings))

@@ -224,6 +224,15 @@ impl Cluster {
         wait::until(&done, TIMEOUT, raised).await?
     }
 
+    /// Runs `raftduck resize`, and returns what it has printed.
+    pub async fn resize(&self, flags: &[&str]) -> Result<String> {
+        let (line, folder) =
+            (launch::resize(self.addresses.first().context("there is no worker")?, flags)?, self.folder().to_owned());
+        let (status, output) = tokio::task::spawn_blocking(move || process::run(line, &folder, 5 * TIMEOUT)).await??;
+        anyhow::ensure!(status.success(), "resize ended with {status}:\n{output}");
+        Ok(output)
+    }
+
     pub fn partitions(&self) -> u32 {
         self.config.partitions
     }

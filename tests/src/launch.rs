@@ -89,6 +89,10 @@ pub fn finalise(worker: &str) -> Result<CommandLine> {
     line("finalise", &["finalise", "--worker", worker])
 }
 
+pub fn resize(worker: &str, flags: &[&str]) -> Result<CommandLine> {
+    line("resize", &[&["resize", "--worker", worker], flags].concat())
+}
+
 /// Runs a statement through a gateway, and prints its result as CSV.
 pub(crate) fn sql(url: &str, statement: &str) -> Result<CommandLine> {
     line("sql", &["sql", "--url", url, "--format", "csv", statement])

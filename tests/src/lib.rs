@@ -35,6 +35,7 @@ pub mod rowfuzz;
 pub mod scale;
 pub mod statements;
 pub mod transactions;
+pub mod transfers;
 pub mod types;
 pub mod upgrade;
 pub mod volume;

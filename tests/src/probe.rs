@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
-use raftduck_model::PartitionId;
-use raftduck_model::hash::{KeyValue, partition_of};
+use raftduck_model::hash::{KeyValue, key_hash};
+use raftduck_model::{PartitionId, Partitioning};
 use raftduck_wire::client::{Client, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
 use tokio::task::JoinSet;
@@ -25,12 +25,12 @@ const PERIOD: Duration = Duration::from_millis(20);
 const MAX_IN_FLIGHT: usize = 40;
 
 /// For each partition, the smallest key from 0 that is hashed to it.
-fn keys(partitions: NonZeroU32) -> BTreeMap<u32, i64> {
+fn keys(map: Partitioning) -> BTreeMap<u32, i64> {
     let mut keys = BTreeMap::new();
     for key in 0.. {
-        let PartitionId(partition) = partition_of(KeyValue::Integer(key.into()), partitions);
+        let PartitionId(partition) = map.of_hash(key_hash(KeyValue::Integer(key.into())));
         keys.entry(partition).or_insert(key);
-        if keys.len() == partitions.get() as usize {
+        if keys.len() == map.count() as usize {
             break;
         }
     }
@@ -58,10 +58,18 @@ struct PartitionProbe {
 impl Probe {
     /// Creates the table for the probe, which is paused at first.
     pub async fn new(cluster: &Cluster) -> Result<Self> {
+        Self::after_splits(cluster, 0).await
+    }
+
+    /// The same for the partitions that there will be.
+    pub async fn after_splits(cluster: &Cluster, splits: u32) -> Result<Self> {
         cluster.retrying_client()?.ddl("CREATE TABLE probe (key BIGINT, seq BIGINT) PARTITIONED BY (key)").await?;
         let partitions = NonZeroU32::new(cluster.partitions()).context("no partitions")?;
         let probe = |key| Arc::new(PartitionProbe { key, ..PartitionProbe::default() });
-        let probes = keys(partitions).into_iter().map(|(partition, key)| (partition, probe(key))).collect();
+        let probes = keys(Partitioning { buckets: partitions, splits })
+            .into_iter()
+            .map(|(partition, key)| (partition, probe(key)))
+            .collect();
         Ok(Self { client: cluster.client(Duration::from_secs(10))?, probes, tasks: JoinSet::new() })
     }
 

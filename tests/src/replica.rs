@@ -21,8 +21,14 @@ pub(crate) struct ReplicaResult {
 
 /// Runs `sql` on one store's replica of a partition. Returns the encoded rows and the applied index at which they were
 /// read. Replicas with the same index must return the same bytes.
-pub(crate) async fn query(address: &str, table: &TableInfo, partition: u32, sql: &str) -> Result<ReplicaResult> {
-    let result = read(address, table, &[partition], sql, Consistency::Stale).await;
+pub(crate) async fn query(
+    address: &str,
+    table: &TableInfo,
+    partition: u32,
+    splits: u32,
+    sql: &str,
+) -> Result<ReplicaResult> {
+    let result = read(address, table, &[partition], splits, sql, Consistency::Stale).await;
     result.with_context(|| format!("{address}, partition {partition}"))
 }
 
@@ -32,13 +38,14 @@ pub(crate) async fn query(address: &str, table: &TableInfo, partition: u32, sql:
 pub async fn count(address: &str, table: &TableInfo, partitions: u32, condition: &str) -> Result<u64> {
     let sql = format!("SELECT 1 FROM {} WHERE {condition}", table.name);
     let all: Vec<u32> = (1..=partitions).collect();
-    Ok(read(address, table, &all, &sql, Consistency::Linearizable).await.context(address.to_owned())?.rows)
+    Ok(read(address, table, &all, 0, &sql, Consistency::Linearizable).await.context(address.to_owned())?.rows)
 }
 
 async fn read(
     address: &str,
     table: &TableInfo,
     partitions: &[u32],
+    splits: u32,
     sql: &str,
     consistency: Consistency,
 ) -> Result<ReplicaResult> {
@@ -49,6 +56,7 @@ async fn read(
         partitions: partitions.iter().map(|&partition| PartitionBound { partition, least_index: 0 }).collect(),
         consistency: consistency.into(),
         timeout_ms: 20_000,
+        splits,
         ..QueryRequest::default()
     };
     let mut frames = store.query(request).await.context("asking a replica")?.into_inner();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use raftduck_model::catalog::{Catalog, NextValues};
-use raftduck_model::{ClusterId, PartitionId, SchemaVersion, TableId};
+use raftduck_model::{ClusterId, PartitionId, Partitioning, SchemaVersion, Split, TableId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64;
@@ -81,6 +81,9 @@ pub struct Segment {
     /// The version of the table whose columns the files have.
     pub(crate) version: SchemaVersion,
     pub(crate) upto: Positions,
+    /// The version of the map by which `_part` names partitions in its files and bitmaps.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) splits: u32,
     /// The number of its rows that are not deleted.
     pub rows: u64,
     pub files: Vec<File>,
@@ -127,7 +130,28 @@ impl Manifest {
     }
 }
 
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
 impl Contents {
+    /// What was copied of a partition counts for those that have split off from it since.
+    pub(crate) fn follow(&mut self, map: Partitioning) {
+        let known = self.positions.0.len() as u32;
+        for Split { parent, child, .. } in map.splits_since(0).filter(|split| split.child.0 > known) {
+            for Segment { upto, .. } in self.tables.values_mut().flatten() {
+                upto.set(child, upto.get(parent));
+            }
+            for writes in self.pending.values_mut() {
+                let inherited = writes
+                    .iter()
+                    .filter(|it| it.partition == parent)
+                    .map(|it| PendingWrites { partition: child, ..*it });
+                writes.extend(Vec::from_iter(inherited));
+            }
+        }
+    }
+
     pub(crate) fn files(&self) -> impl Iterator<Item = &File> {
         let segments = self.tables.values().flatten();
         segments.flat_map(|segment| segment.files.iter().chain(&segment.live)).chain(self.key_files())
@@ -141,7 +165,7 @@ impl Contents {
 impl Segment {
     /// Stands for a range whose rows are still to be copied. No point has one.
     pub(crate) fn gap(version: SchemaVersion, upto: Positions) -> Self {
-        Self { version, upto, rows: 0, files: Vec::new(), live: Vec::new() }
+        Self { version, upto, splits: 0, rows: 0, files: Vec::new(), live: Vec::new() }
     }
 
     pub(crate) fn is_gap(&self) -> bool {

@@ -47,6 +47,9 @@ impl Backup {
             words.extend(self.decode(file, decode).await?.into_iter().flatten());
         }
         words.sort_unstable();
+        // After a split, several stores may have rows of one word.
+        let merge = |same: &[(RowId, u64)]| (same[0].0, same.iter().fold(0, |all, (_, bits)| all | bits));
+        let words = words.chunk_by(|one, next| one.0 == next.0).map(merge).collect();
         Ok(LiveRows((!segment.live.is_empty()).then(|| Arc::new(words))))
     }
 

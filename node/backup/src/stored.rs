@@ -202,6 +202,7 @@ mod tests {
     #[test]
     fn segments_that_the_index_has_are_named_by_ranges() {
         let segment = |rows| Segment {
+            splits: 0,
             version: Default::default(),
             upto: Positions::default(),
             rows,

@@ -138,6 +138,9 @@ impl Writer {
         }
         let mut uploads = Uploads::new(self.backup.folder.clone(), self.next_number(), self.progress.clone());
         let mut draft = self.draft.clone();
+        if let Some(map) = snapshot.meta.partitioning() {
+            draft.contents.follow(map);
+        }
         draft.contents.next_values = snapshot.next_values.clone();
         draft.copy_keys(&mut snapshot, &self.since(), &mut uploads).await?;
         let is_complete = draft.copy_tables(&mut snapshot, &mut uploads).await;

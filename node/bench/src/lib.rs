@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use raftduck_engine::plain::{Durability, PlainDuckDb};
+use raftduck_wire::admin::AdminClient;
 use raftduck_wire::client::{Client, ClientConfig};
 
 mod backup;
@@ -48,6 +49,7 @@ pub use sources::{SourcesOptions, run as sources};
 pub struct Target {
     pub url: String,
     pub token: String,
+    pub admin: AdminClient,
     pub workers: u16,
     /// Replicas of each partition.
     pub replicas: u16,

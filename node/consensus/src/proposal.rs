@@ -68,7 +68,8 @@ impl Proposal {
         Self(State::UnderWay { totals, since: Instant::now(), committed, completed })
     }
 
-    pub(crate) fn refused(error: ProposeError) -> Self {
+    /// For a command that was not proposed.
+    pub fn refused(error: ProposeError) -> Self {
         Self(State::Refused(error))
     }
 

@@ -120,7 +120,7 @@ impl Session {
     fn for_backups(&self) -> Result<&Control, Problem> {
         self.require(Role::Admin)?;
         self.bearer().check_unlimited(Role::Admin, "use backups")?;
-        keys::partitions(&self.gateway().control, "backups", Feature::Backups.level())?;
+        keys::require(&self.gateway().control, "backups", Feature::Backups.level())?;
         Ok(&self.gateway().control)
     }
 }

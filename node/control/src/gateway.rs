@@ -160,6 +160,6 @@ impl Gateway {
 }
 
 pub(crate) async fn current_catalog(control: &Control) -> Result<Arc<Meta>, Problem> {
-    control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
+    control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
     Ok(catalog::newest_view(control, Instant::now() + catalog::FRESH_TIMEOUT).await?.meta.clone())
 }

@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftduck_cluster::control::Control;
-use raftduck_cluster::keys::partitions;
+use raftduck_cluster::keys::require;
 use raftduck_cluster::route::store_time;
 use raftduck_cluster::view::never_connected;
 use raftduck_jobs::{Call, MAX_LISTED_JOBS, QueueRefusal, Reply, Request, check_name};
-use raftduck_model::{Feature, PartitionId, StoreId, kv};
+use raftduck_model::{Feature, PartitionId, Partitioning, StoreId};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::LeaseRequest;
 use raftduck_wire::multiplex::{self, Answer};
+use raftduck_wire::proto::store::queue_response::Outcome;
 use raftduck_wire::proto::store::refused::Code as StoreCode;
-use raftduck_wire::proto::store::{QueueRequest, Refused, queue_response::Outcome};
+use raftduck_wire::proto::store::{QueueRequest, Refused};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tonic::{Response, Status};
@@ -48,8 +49,8 @@ const COPIES: usize = 3;
 /// Executes a call to a queue, and returns its result. All calls may be repeated.
 pub(crate) async fn call(control: &Control, request: Request, deadline: Instant) -> Result<Reply, Problem> {
     check_name(&request.queue).map_err(|detail| Problem::new(Code::BadRequest, detail))?;
-    let partition = kv::partition_of(&request.queue, partitions(control, "queues", Feature::KeyValues.level())?);
-    let ask = |most| ask(control, partition, &request, most, deadline);
+    require(control, "queues", Feature::KeyValues.level())?;
+    let ask = |most| ask(control, |map| Some(map.of_name(&request.queue)), &request, most, deadline);
     let reply = match &request.call {
         Call::Job(_) => control.answers.read(COPIES * JOB_BYTES, ask).await?,
         Call::Jobs { limit, .. } => {
@@ -113,11 +114,11 @@ impl AttemptFailure {
     }
 }
 
-/// Asks the partition's leader until it has answered. An answer of more than `most` bytes is an error, if `most` is
-/// set.
+/// Asks the leader of the partition that `route` finds in the newest map, until it has answered. An answer of more than
+/// `most` bytes is an error, if `most` is set.
 async fn ask(
     control: &Control,
-    partition: PartitionId,
+    route: impl Fn(Partitioning) -> Option<PartitionId>,
     request: &Request,
     most: Option<usize>,
     deadline: Instant,
@@ -134,10 +135,12 @@ async fn ask(
     let deletes = matches!(request.call, Call::Unschedule(_) | Call::Delete(_));
     let (mut hint, mut may_be_done, mut pause) = (None, false, PAUSE);
     loop {
+        let map = control.router.map();
+        let partition = route(map).ok_or_else(|| Problem::busy("a partition is being split"))?;
         let leader = hint.or_else(|| control.view().leader(partition.group()).map(|leader| leader.store));
         let allowed = deadline.saturating_duration_since(Instant::now()).min(ATTEMPT + waits);
         let timeout_ms = store_time(allowed).as_millis() as u32;
-        let call = QueueRequest { partition: partition.0, request: text.clone(), timeout_ms };
+        let call = QueueRequest { partition: partition.0, request: text.clone(), timeout_ms, splits: map.splits };
         let answer = match leader {
             Some(leader) => attempt(control, leader, call, may_share, most, allowed).await,
             None => Err(AttemptFailure::NotLeader(None)),

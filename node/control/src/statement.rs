@@ -79,7 +79,7 @@ async fn run_with_current_catalog(work: Execution<'_>) -> Result<StatementOutcom
         }
         // A gateway that knows of no cluster has no catalog, not an old one.
         ParsedStatement::Select { .. } | ParsedStatement::ShowTables { .. } | ParsedStatement::Describe { .. }
-            if asked.consistency == Consistency::Stale && control.view().meta.partition_count().is_some() =>
+            if asked.consistency == Consistency::Stale && control.view().meta.bucket_count().is_some() =>
         {
             return attempt(work).await;
         }
@@ -110,7 +110,7 @@ async fn run_with_current_catalog(work: Execution<'_>) -> Result<StatementOutcom
         | ParsedStatement::Change(_) => work.depends_on_names(),
     };
     if needs_newest_catalog {
-        control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+        control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
         catalog::newest_view(control, asked.deadline).await?;
     }
     catalog::with_current_catalog(control, asked.deadline, needs_newest_catalog, StatementError::staleness, || {

@@ -179,7 +179,7 @@ impl Upload<'_> {
     /// inferred from the rows.
     async fn target(&self, control: &Control, name: &str, options: &Options) -> Result<Target, Problem> {
         let mut meta = control.view().meta.clone();
-        meta.partition_count().ok_or_else(Problem::not_ready)?;
+        meta.bucket_count().ok_or_else(Problem::not_ready)?;
         if options.create && meta.table_by_path(name).is_none() {
             // If another gateway has just created the table, neither the role nor the partition key matters.
             meta = catalog::newest_view(control, self.deadline).await?.meta.clone();

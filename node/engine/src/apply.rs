@@ -5,6 +5,7 @@
 //! keeps the rest until the next checkpoint. Then [`Applier::publish`] updates the state in memory. The rows of a bulk
 //! load go to the write buffer first (`buffering`).
 
+pub(crate) mod aliases;
 pub(crate) mod appendable;
 mod buffering;
 pub(crate) mod catalog;
@@ -12,7 +13,9 @@ mod commit;
 mod compaction;
 pub(crate) mod conflicts;
 pub(crate) mod conversion;
+mod cut;
 pub(crate) mod decode;
+pub(crate) mod divide;
 pub(crate) mod entry;
 pub(crate) mod failed_entries;
 mod gather;
@@ -36,18 +39,19 @@ mod undo;
 pub(crate) mod waiters;
 pub(crate) mod write;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
 use duckdb::Connection;
-use raftduck_model::{LogId, LogTime, PartitionId, Table, TableId};
+use raftduck_model::{LogId, LogIndex, LogTime, PartitionId, Split, Table, TableId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::apply::catalog::Catalog;
 use crate::apply::compaction::Compactor;
 use crate::apply::decode::Action;
+use crate::apply::divide::{Divided, Division};
 use crate::apply::entry::ApplyBatch;
 use crate::apply::plan::DecodedEntry;
 use crate::apply::prune::ReplacedValues;
@@ -87,6 +91,12 @@ pub(crate) enum Job {
         part: PartitionId,
         finished: oneshot::Sender<CheckpointRequest>,
     },
+    /// One step of the preparation of a split.
+    Divide {
+        split: Split,
+        upto: LogIndex,
+        finished: oneshot::Sender<Result<Divided, Fault>>,
+    },
     /// Wakes the thread, because a caller now waits for entries that the thread holds back: see
     /// [`crate::Store::set_waiting`].
     Wake,
@@ -103,6 +113,7 @@ pub(crate) struct Applier {
     /// Partitions that were removed since the store was opened. Some of their entries may still arrive.
     removed: BTreeSet<PartitionId>,
     removals: Removals,
+    divisions: BTreeMap<PartitionId, Division>,
     compactor: Compactor,
     cache: BlockCache,
     /// When entries were last applied.
@@ -116,7 +127,19 @@ impl Applier {
         let replaced = ReplacedValues::new(stale_values, partitions.collect());
         let (removed, removals) = (BTreeSet::new(), Removals::default());
         let (compactor, cache, last_drained) = (Compactor::new(), BlockCache::default(), Instant::now());
-        Self { connection, catalog, shared, stale_rows: 0, replaced, removed, removals, compactor, cache, last_drained }
+        Self {
+            connection,
+            catalog,
+            shared,
+            stale_rows: 0,
+            replaced,
+            removed,
+            removals,
+            divisions: BTreeMap::new(),
+            compactor,
+            cache,
+            last_drained,
+        }
     }
 
     /// Runs until a job tells it to stop or the store halts.
@@ -148,6 +171,14 @@ impl Applier {
                         None => break,
                     }
                 }
+                Job::Divide { split, upto, finished } => {
+                    let divided = match self.divide_if_room(split, upto) {
+                        Err(Fault::Statement(reason)) => Ok(Err(Fault::Statement(reason))),
+                        divided => divided.map(Ok),
+                    };
+                    let Some(divided) = self.or_halt("preparing a split", divided) else { break };
+                    let _ = finished.send(divided);
+                }
                 first @ Job::Apply { .. } => {
                     if !self.drain(first, jobs, &mut next) {
                         break;
@@ -167,6 +198,12 @@ impl Applier {
     fn settle(&mut self, scope: Scope) -> Result<(), Fault> {
         self.finish_relocation()?;
         self.flush(scope)
+    }
+
+    /// Call it once the partition has no rows with another number any more.
+    fn forget_division(&mut self, part: PartitionId) {
+        self.divisions.remove(&part);
+        self.shared.aliases.lock().0.remove(&part);
     }
 
     /// Whether the partition is blocked at this entry or an earlier one.

@@ -27,15 +27,17 @@ use std::thread::JoinHandle;
 use std::{fs, io};
 
 use parking_lot::Mutex;
-use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
+use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Split, Table, TableId};
 use raftduck_txn::Visibility;
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::apply::divide::Divided;
 use crate::apply::entry::ApplyBatch;
 use crate::apply::failed_entries::BlockedEntry;
 use crate::apply::{Applier, Job, sweep};
 use crate::checkpoint;
 use crate::error::{CheckpointError, CreateError, QueryError, StoreHalted};
+use crate::fault::Fault;
 use crate::nice::STATEMENT_STACK_BYTES;
 use crate::query::allocation_limit::AllocationLimit;
 use crate::query::pinned::{self, PinSpec, PinnedRead};
@@ -121,7 +123,8 @@ impl Store {
         let slots = Slots::new(&options).map_err(io)?;
         let exports = Exporter::new(folder.join(EXPORTS)).map_err(io)?;
         let shared = Arc::new(Shared::new(&folder, options, running, opened.found));
-        *shared.tombstones.lock() = sweep::read_tombstones(&opened.connection).map_err(OpenError::Engine)?;
+        let tombstones = sweep::read_tombstones(&opened.connection).map_err(OpenError::Engine)?;
+        *shared.tombstones.lock() = tombstones.map(|(label, table)| (shared.aliases().owner(label), table));
         // Entries that the file already contains block no partition. If the disk was full, their removal from the list
         // of failed entries may not have been recorded.
         for (part, index) in shared.partitions.indexes() {
@@ -161,6 +164,11 @@ impl Store {
     /// The tables that the partition's log has announced and not dropped.
     pub fn tables(&self, partition: PartitionId) -> Vec<TableId> {
         self.0.shared.schemas.tables(partition)
+    }
+
+    /// Whether it is among [`Self::partitions`].
+    pub fn has(&self, partition: PartitionId) -> bool {
+        self.0.shared.partitions.has(partition)
     }
 
     /// Every partition that has data in this store.
@@ -356,6 +364,24 @@ impl Store {
         self.send(Job::Remove { part: partition, finished })?;
         let request = done.await.map_err(|_| self.0.shared.halted())?;
         self.0.shared.checkpoints.wait_for_request(request).await.map_err(|_| self.0.shared.halted())
+    }
+
+    /// Divides the rows that a partition has now for its next split, so that the cut has little left to do. Entries are applied
+    /// between the steps, and no query can tell. If the future is dropped, another call goes on from there.
+    pub async fn prepare_split(&self, split: Split) -> Result<(), Fault> {
+        let (shared, upto) = (&self.0.shared, self.partition(split.parent).applied().index());
+        let halted = || Fault::Storage(shared.halted().0);
+        loop {
+            let (finished, done) = oneshot::channel();
+            self.send(Job::Divide { split, upto, finished }).map_err(|_| halted())?;
+            match done.await.map_err(|_| halted())?? {
+                Divided::All => return Ok(()),
+                Divided::Some => {}
+                Divided::NeedsCheckpoint => {
+                    self.checkpoint().await.map_err(|error| Fault::Storage(error.to_string()))?
+                }
+            }
+        }
     }
 
     /// The cluster's level. The file is written in a format that all releases of this level can read.

@@ -12,9 +12,11 @@ use arrow::datatypes::{UInt32Type, UInt64Type};
 use bytes::Bytes;
 use duckdb::Connection;
 use raftduck_model::{
-    BodyDigest, Feature, KeyDigest, LogId, LogIndex, LogTime, PartitionId, ReplicaId, SchemaVersion, Table, TableId,
+    BodyDigest, Feature, KeyDigest, LogId, LogIndex, LogTime, PartitionId, ReplicaId, SchemaVersion, Split, Table,
+    TableId,
 };
 
+use crate::apply::aliases::Aliases;
 use crate::apply::keys::{KeyIndex, KeyRecord};
 use crate::apply::{padding, write};
 use crate::fault::Fault;
@@ -46,6 +48,7 @@ pub(crate) fn prepare(connection: &Connection) -> Result<(), Fault> {
              part UINTEGER, table_id UINTEGER, idx UBIGINT, ord UINTEGER);
          CREATE TABLE IF NOT EXISTS store.main.compacted (
              part UINTEGER, table_id UINTEGER, sort_key VARCHAR, idx UBIGINT, ord UINTEGER, open_rows UBIGINT);
+         CREATE TABLE IF NOT EXISTS store.main.aliases (parent UINTEGER, child UINTEGER);
          {}
          COMMIT;",
         values::TABLES
@@ -238,6 +241,33 @@ fn insert_schema(connection: &Connection, part: PartitionId, table: &Table) -> R
     Ok(())
 }
 
+/// Those of partitions that were removed may be among them.
+pub(crate) fn read_aliases(connection: &Connection) -> Result<Aliases, Fault> {
+    // A file of an earlier release gets the table only when a store opens it.
+    if !has_table(connection, "aliases")? {
+        return Ok(Aliases::default());
+    }
+    let mut statement = connection.prepare("SELECT parent, child FROM store.main.aliases")?;
+    let rows = statement.query_map([], |row| Ok((PartitionId(row.get(0)?), PartitionId(row.get(1)?))))?;
+    Ok(Aliases(rows.collect::<Result<_, _>>()?))
+}
+
+pub(crate) fn set_alias(connection: &Connection, parent: PartitionId, child: Option<PartitionId>) -> Result<(), Fault> {
+    connection.execute("DELETE FROM store.main.aliases WHERE parent = ?", [parent.0])?;
+    if let Some(child) = child {
+        connection.execute("INSERT INTO store.main.aliases VALUES (?, ?)", [parent.0, child.0])?;
+    }
+    Ok(())
+}
+
+/// Gives the child its parent's schemas, and its own rows.
+pub(crate) fn cut(connection: &Connection, Split { parent, child, .. }: Split) -> Result<(), Fault> {
+    let schemas =
+        format!("SELECT {child}, table_id, version, definition FROM store.main.schemas WHERE part = {parent}");
+    connection.execute(&format!("INSERT INTO store.main.schemas {schemas}"), [])?;
+    set_alias(connection, parent, None)
+}
+
 /// Deletes the partition's state, but not its rows in the users' tables.
 pub(crate) fn delete_partition(connection: &Connection, part: PartitionId) -> Result<(), Fault> {
     for table in ["applied", "memberships", "keys", "kv", "kv_pieces", "schemas"] {
@@ -255,6 +285,8 @@ pub(crate) fn replace_partition(
     level: u32,
 ) -> Result<(), Fault> {
     delete_partition(connection, part)?;
+    // That of a parent which was removed before its cut.
+    connection.execute("DELETE FROM store.main.aliases WHERE child = ?", [part.0])?;
     for table in new.every_version(level) {
         insert_schema(connection, part, &table)?;
     }

@@ -66,7 +66,7 @@ impl EmbeddedGateway {
         };
         let mut view = started.view.clone();
         // If the map is still unknown then, the request itself fails with that error.
-        let _ = timeout_at(started.patient_until, view.wait_for(|view| view.meta.partition_count().is_some())).await;
+        let _ = timeout_at(started.patient_until, view.wait_for(|view| view.meta.bucket_count().is_some())).await;
         let mut response = started.router.clone().oneshot(request).await.into_response();
         // The worker's server would drop this with the response's head, as it does not know it.
         let guard = response.extensions_mut().remove::<RequestGuard>();

@@ -8,7 +8,7 @@ use crate::job::JobId;
 
 /// The key with the number of the last transaction on the partition's queues, and the prefix of all other records'
 /// keys.
-pub const SEQUENCE_KEY: &[u8] = &[SYSTEM_PREFIX, b'q'];
+pub const SEQUENCE_KEY: &[u8] = &raftduck_model::kv::QUEUES;
 /// The common prefix of the keys of all jobs.
 pub const ALL_JOBS_PREFIX: &[u8] = &JOBS;
 /// About how many bytes of changes may wait for the next proposal, which has a limit of 2 MiB. A single call or

@@ -10,6 +10,7 @@ use crate::feature::Feature;
 use crate::ids::{BodyDigest, KeyDigest, LogIndex, LogTime, PartitionId, SchemaVersion, TableId};
 use crate::kv::{Transaction, lease_of};
 use crate::ledger::LedgerCommand;
+use crate::partitioning::Split;
 use crate::row_ids::RowIds;
 use crate::table::Table;
 
@@ -33,6 +34,8 @@ const TAG_TRANSACTION_WITH_LEASE: u8 = 7;
 /// From level 8 on.
 const TAG_UPSERT: u8 = 8;
 const TAG_EMPTY: u8 = 9;
+/// From [`Feature::Resize`] on.
+const TAG_CUT: u8 = 10;
 
 /// The payload of a log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,6 +46,15 @@ pub enum Payload {
     Command(Bytes),
     /// The group's new members, in a format that only `consensus` reads.
     Membership(Bytes),
+}
+
+impl Payload {
+    /// The split that it completes. Other commands are not decoded for this.
+    pub fn cut(&self) -> Option<Split> {
+        let Self::Command(bytes) = self else { return None };
+        let [COMMAND_VERSION, _, _, _, _, _, _, _, _, TAG_CUT, ..] = **bytes else { return None };
+        if let CommandBody::Cut(split) = Command::decode(bytes.clone()).ok()?.body { Some(split) } else { None }
+    }
 }
 
 /// A command for a partition's state machine.
@@ -73,6 +85,8 @@ pub enum CommandBody {
     Upsert(Rewrite, OnConflict),
     /// The command is only for the ledger.
     Empty,
+    /// Completes a split. The child's state begins at this entry.
+    Cut(Split),
 }
 
 /// What happens if a new row has the primary key of a stored one. The numbers are in logs and on the wire.
@@ -187,6 +201,11 @@ impl Command {
         }
         match &self.body {
             CommandBody::Empty => out.put_u8(TAG_EMPTY),
+            CommandBody::Cut(Split { number, parent, child, bit }) => {
+                out.put_u8(TAG_CUT);
+                [*number, parent.0, child.0].into_iter().for_each(|field| out.put_u32_le(field));
+                out.put_u8(*bit);
+            }
             CommandBody::Append(append) => {
                 out.reserve(32 + append.parts.iter().map(|part| 32 + part.data.len()).sum::<usize>());
                 out.put_u8(TAG_APPEND);
@@ -239,6 +258,12 @@ impl Command {
         let ledger = ledger.map_err(|_| DecodeError::Invalid("the command for the ledger is unknown"))?;
         let body = match input.u8("command")? {
             TAG_EMPTY => CommandBody::Empty,
+            TAG_CUT => CommandBody::Cut(Split {
+                number: input.u32("split")?,
+                parent: PartitionId(input.u32("parent")?),
+                child: PartitionId(input.u32("child")?),
+                bit: input.u8("bit")?,
+            }),
             TAG_APPEND => {
                 let table = TableId(input.u32("table")?);
                 let version = SchemaVersion(input.u32("schema version")?);

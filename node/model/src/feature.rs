@@ -70,6 +70,8 @@ pub enum Feature {
     Declarations,
     /// [`crate::access`].
     AccessControl,
+    /// [`crate::meta::Growth`], and changes of the replication factor.
+    Resize,
 }
 
 impl Feature {
@@ -99,7 +101,8 @@ impl Feature {
             | Self::KeptBroadcastTables
             | Self::ConsecutivePlacement
             | Self::Declarations
-            | Self::AccessControl => 9,
+            | Self::AccessControl
+            | Self::Resize => 9,
         }
     }
 

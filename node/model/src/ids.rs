@@ -55,7 +55,7 @@ number_id! {
     GroupId(u32)
 }
 number_id! {
-    /// A partition: a fixed share of the key space, numbered from 1. The hidden column `_part` has this number.
+    /// A partition: a share of the key space, numbered from 1. The hidden column `_part` has this number.
     PartitionId(u32)
 }
 number_id! {

@@ -11,16 +11,18 @@ use std::ops::Bound;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::codec::{DecodeError, Reader, Write};
-use crate::hash;
 use crate::ids::{BodyDigest, KeyDigest, LogIndex, PartitionId};
+use crate::partitioning::Partitioning;
 
 mod current;
+mod cut;
 mod expiry;
 mod history;
 mod lease;
 mod page;
 
 pub use current::{KeyRange, KeyView, StoredKeys};
+pub use cut::{Cut, Lineage};
 pub use expiry::{Expiry, TimePoint};
 pub use history::{History, KeyEvent};
 pub use lease::{lease_of, with_lease};
@@ -35,11 +37,9 @@ pub fn is_gateway_state(key: &[u8]) -> bool {
     key.starts_with(&BACKUPS) || key.starts_with(&VIEWS)
 }
 
-/// The partition of a key. All keys with the same text before the first `/` are in one partition, so that one
-/// transaction can use them together.
-pub fn partition_of(key: &str, partitions: NonZeroU32) -> PartitionId {
-    let first = key.split('/').next().unwrap_or(key);
-    hash::partition_of(hash::KeyValue::Text(first), partitions)
+/// The partition that had a name before any split. What gateways keep under a name stays there: see [`is_gateway_state`].
+pub fn bucket_of(name: &str, buckets: NonZeroU32) -> PartitionId {
+    Partitioning::from(buckets).of_name(name)
 }
 
 /// A key's current value, and its revision: the entry that wrote it.
@@ -211,6 +211,10 @@ pub const SESSIONS: [u8; 3] = [SYSTEM_PREFIX, b'v', b'S'];
 pub const LOCKS: [u8; 3] = [SYSTEM_PREFIX, b'v', b'L'];
 /// The prefix of the keys of the partition's ledger of transactions. Only [`crate::ledger`]'s commands change them.
 pub const LEDGER: [u8; 2] = [SYSTEM_PREFIX, b'g'];
+/// The prefix of those with the transactions whose home the partition is.
+pub const HOME_RECORDS: [u8; 3] = [SYSTEM_PREFIX, b'g', b'h'];
+/// The prefix of all keys of queues. A byte for the kind follows, then the queue's name and a zero.
+pub const QUEUES: [u8; 2] = [SYSTEM_PREFIX, b'q'];
 /// The prefix of the keys of a queue's jobs.
 pub const JOBS: [u8; 3] = [SYSTEM_PREFIX, b'q', b'j'];
 /// The prefix of the keys of its schedules.

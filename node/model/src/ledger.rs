@@ -120,7 +120,7 @@ pub struct PartWrite {
 pub struct Commit {
     pub txn: TxnId,
     pub begun: Stamp,
-    /// All that may have writes of it.
+    /// All that may have writes of it, apart from those that have split off from them.
     pub partitions: Vec<PartitionId>,
     /// The requests that take effect with it. It does not commit if the key of any of them is used.
     pub requests: Vec<KeyedRequest>,

@@ -21,6 +21,7 @@ pub mod limits;
 pub mod meta;
 mod name;
 mod notice;
+mod partitioning;
 pub mod placement;
 mod reply;
 mod row_ids;
@@ -41,6 +42,7 @@ pub use ids::{
 };
 pub use json::json_depth;
 pub use notice::LogThrottle;
+pub use partitioning::{Partitioning, Split};
 pub use row_ids::{EntrySpan, RowIds, RowRange};
 pub use stamp::{Slot, Stamp};
 pub use table::{Column, Distribution, Table};

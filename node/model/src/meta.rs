@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::catalog::{Catalog, CatalogOp};
-use crate::ids::{ClusterId, Epoch, GroupId, ObjectId, PartitionId, ReplicaId, StoreId};
+use crate::ids::{ClusterId, Epoch, GroupId, LogIndex, ObjectId, PartitionId, ReplicaId, StoreId};
 use crate::ledger::TxnId;
 use crate::stamp::Stamp;
 use crate::table::{Column, Table};
@@ -20,6 +20,7 @@ mod catalog;
 mod change;
 mod drafts;
 mod excerpt;
+mod growth;
 mod initial_placement;
 mod level;
 mod recovery;
@@ -29,6 +30,7 @@ mod stored;
 mod stores;
 
 pub use drafts::{Draft, DraftAction};
+pub use growth::{Growth, PartitionTarget, SplitRecord};
 pub use initial_placement::InitialPlacement;
 pub use level::LEVEL;
 pub use recovery::{RecoveredPartition, Recovery};
@@ -50,7 +52,7 @@ pub struct Meta {
     pub history_since: Stamp,
     /// Increased by every change of stores, replicas or partitions.
     pub epoch: Epoch,
-    /// Increased by every change of `catalog` or `drafts`.
+    /// Increased by every change of `catalog` or `drafts`, and by every split.
     pub catalog_version: u64,
     /// All stores that have registered and were not retired.
     pub stores: BTreeMap<StoreId, StoreInfo>,
@@ -69,12 +71,12 @@ pub struct Meta {
     pub replicas: Vec<Replica>,
     /// The current change of the meta group's voters.
     pub change: Option<Change>,
-    /// Partition `p` is at index `p - 1`.
+    /// Ordered by their numbers.
     pub partitions: Vec<Partition>,
-    /// The partition of the replicated tables, which every store has. None before the first such table. Its number
-    /// follows those of `partitions`, but it is not one of them: the rows of all other tables are hashed by the number
-    /// of `partitions`.
+    /// The partition of the replicated tables, which every store has. None before the first such table. It is not one of
+    /// `partitions`: see [`crate::Partitioning::replicated`].
     pub everywhere: Option<Partition>,
+    pub growth: Growth,
     pub catalog: Catalog,
     pub drafts: Vec<Draft>,
     /// The latest requests that changed `catalog`.
@@ -166,7 +168,7 @@ pub enum MetaCommand {
         stores: Vec<(StoreId, StoreInfo)>,
         /// The meta group's replicas, already initialised.
         replicas: Vec<Replica>,
-        /// The number of partitions. It never changes.
+        /// The number of partitions to begin with.
         partitions: u32,
         /// The number of replicas of each partition.
         replication: u32,
@@ -243,6 +245,24 @@ pub enum MetaCommand {
     PartitionCreated {
         partition: PartitionId,
     },
+    /// Sets how many partitions and replicas there should be. From level 9 on, like the next three.
+    Resize {
+        partitions: Option<PartitionTarget>,
+        replication: Option<u32>,
+    },
+    /// Raises [`Growth::wanted`], if partitions split by themselves.
+    WantSplits {
+        splits: u32,
+    },
+    /// The parent's replicas have prepared the split with this number.
+    BeginCut {
+        split: u32,
+    },
+    /// The parent's leader reports the cut's entry.
+    EndCut {
+        split: u32,
+        index: LogIndex,
+    },
     /// Applies all operations or none. From level 8 on: see [`Meta::command`].
     ChangeCatalog {
         ops: Vec<CatalogOp>,
@@ -300,16 +320,21 @@ impl MetaCommand {
 
 impl Meta {
     pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
-        self.all_partitions().nth((id.0 as usize).checked_sub(1)?)
+        match self.partitions.binary_search_by_key(&id, |partition| partition.id) {
+            Ok(position) => self.partitions.get(position),
+            Err(_) => self.everywhere.as_ref().filter(|partition| partition.id == id),
+        }
     }
 
     fn partition_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
-        self.partitions.iter_mut().chain(&mut self.everywhere).nth((id.0 as usize).checked_sub(1)?)
+        self.partitions.iter_mut().chain(&mut self.everywhere).find(|partition| partition.id == id)
     }
 
     /// All partitions, ordered by number.
     pub fn all_partitions(&self) -> impl Iterator<Item = &Partition> {
-        self.partitions.iter().chain(&self.everywhere)
+        let (buckets, children) =
+            self.partitions.split_at(self.partitions.len().saturating_sub(self.growth.done.len()));
+        buckets.iter().chain(&self.everywhere).chain(children)
     }
 
     /// Whether every store should have a replica of the group.
@@ -317,14 +342,16 @@ impl Meta {
         self.everywhere.as_ref().is_some_and(|partition| partition.id.group() == group)
     }
 
-    /// The replica that has to initialise the partition's group. None once the group is created.
+    /// The replica that has to initialise the partition's group. None once the group is created, or if it continues
+    /// the log of another.
     ///
     /// This is the first replica whose store is not retired. If a store is retired after it initialised the group, and
     /// nobody has learnt of that, a later replica initialises the group again. That is safe: all start with the same
     /// membership, so only one can be elected. And none of them has lost its log, since its store would then have
     /// another id.
     pub fn creator(&self, partition: &Partition) -> Option<Replica> {
-        if partition.state != PartitionState::Creating {
+        let is_inherited = self.birth(partition.id).is_some_and(|birth| birth.heirs == partition.replicas);
+        if partition.state != PartitionState::Creating || is_inherited {
             return None;
         }
         partition.replicas.iter().copied().find(|replica| self.stores.contains_key(&replica.store))
@@ -340,7 +367,8 @@ impl Meta {
 
     /// All groups: the meta group, then those of the partitions.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
-        (0..=self.all_partitions().count() as u32).map(GroupId)
+        let partitions = self.all_partitions().map(|partition| partition.id.group());
+        Vec::from_iter(std::iter::once(GroupId::META).chain(partitions)).into_iter()
     }
 
     /// The store's replica of the group: a voter, or one that is being added.
@@ -370,9 +398,9 @@ impl Meta {
         self.cluster.is_some() && settled(&self.replicas, self.change) && self.all_partitions().all(copied)
     }
 
-    /// The number of partitions over which rows are distributed. It never changes. None before the bootstrap.
-    pub fn partition_count(&self) -> Option<NonZeroU32> {
-        NonZeroU32::new(self.partitions.len() as u32)
+    /// The number of partitions with which the cluster began. None before the bootstrap.
+    pub fn bucket_count(&self) -> Option<NonZeroU32> {
+        NonZeroU32::new(self.partitions.len().saturating_sub(self.growth.done.len()) as u32)
     }
 }
 

@@ -12,12 +12,12 @@ use raftduck_model::hash::{KeyValue, body_digest, key_digest, key_hash, partitio
 use raftduck_model::ids::{ClusterId, LogTime};
 use raftduck_model::kv::{self, Compare, Expected, Transaction};
 use raftduck_model::meta::{
-    Change, Location, Meta, MetaCommand, MetaError, MetaReply, Partition, PartitionState, RecoveredPartition, Recovery,
+    Change, Growth, PartitionTarget, SplitRecord, Location, Meta, MetaCommand, MetaError, MetaReply, Partition, PartitionState, RecoveredPartition, Recovery,
     Replica, StoreInfo,
 };
 use raftduck_model::{
     Append, BodyDigest, Column, Command, CommandBody, Distribution, Epoch, GroupId, KeyDigest, LogId, LogIndex,
-    OnConflict, Part, PartitionId, ReplicaId, Rewrite, RowIds, SchemaVersion, StoreId, Table, TableId,
+    OnConflict, Part, Partitioning, Split, PartitionId, ReplicaId, Rewrite, RowIds, SchemaVersion, StoreId, Table, TableId,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -100,6 +100,7 @@ fn commands() -> Vec<(Command, &'static str)> {
         (command(CommandBody::Rewrite(rewrite())), include_str!("golden/rewrite.hex")),
         (command(CommandBody::Upsert(rewrite(), OnConflict::Ignore)), include_str!("golden/upsert.hex")),
         (command(CommandBody::Maintenance(transaction())), include_str!("golden/upkeep.hex")),
+(command(CommandBody::Cut(Split { number: 4, parent: PartitionId(1), child: PartitionId(8), bit: 1 })), include_str!("golden/cut.hex")),
     ]
 }
 
@@ -363,9 +364,30 @@ fn keys_hash_and_map_like_this() {
     assert_ne!(key_digest(TableId(7), "a"), key_digest(TableId(8), "a"));
 }
 
+#[test]
+fn hashes_have_these_partitions_after_splits() {
+    let map = Partitioning { buckets: NonZeroU32::new(12).unwrap(), splits: 60 };
+    assert_eq!(Vec::from_iter((1..=8).map(|hash| map.of_hash(hash).0)), [32, 44, 70, 2, 60, 47, 49, 30]);
+}
+
+#[test]
+fn splits_have_this_json() {
+    let done = vec![SplitRecord { cut: LogIndex(9), heirs: Vec::new() }];
+    let growth = Growth { wanted: 2, max_bytes: Some(5), is_cutting: true, done };
+    let lines = [
+        MetaCommand::Resize { partitions: Some(PartitionTarget::Count(4)), replication: Some(3) },
+        MetaCommand::Resize { partitions: Some(PartitionTarget::Auto { max_bytes: 5 }), replication: None },
+        MetaCommand::WantSplits { splits: 2 },
+        MetaCommand::BeginCut { split: 1 },
+        MetaCommand::EndCut { split: 1, index: LogIndex(9) },
+    ];
+    let lines = Vec::from_iter(lines.iter().map(json).chain([json(&growth)]));
+    assert_eq!(lines.join("\n"), include_str!("golden/splits.jsonl").trim_end());
+}
+
 proptest! {
     #[test]
-    fn garbage_is_an_error_and_no_panic(bytes in any::<Vec<u8>>(), tag in 0..8_u8) {
+    fn garbage_is_an_error_and_no_panic(bytes in any::<Vec<u8>>(), tag in 0..12_u8) {
         let _ = Command::decode(bytes.clone().into());
         let _ = Command::decode([[1, 0, 0, 0, 0, 0, 0, 0, 0, tag].as_slice(), &bytes].concat().into());
         let mut reader = Reader::new(bytes.into());

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
-use raftduck_model::StoreId;
+use raftduck_model::{BodyDigest, KeyDigest, StoreId};
 use raftduck_wire::http::QueueInfo;
 use raftduck_wire::multiplex::{Answer, Call};
 use raftduck_wire::proto::store::refused::Code;
@@ -37,9 +37,10 @@ use tonic::Status;
 pub use self::leader::quorums;
 
 use crate::admission::Admission;
-use crate::checks;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
+use crate::rows::{AppliedKey, PartitionRows};
+use crate::{checks, splits};
 
 /// Writes rows, or the result of a transaction on keys.
 pub fn append(member: &Member, request: AppendRequest) -> BoxFuture<'_, AppendResponse> {
@@ -140,6 +141,31 @@ fn refuse(code: Code, detail: impl Into<String>) -> Failure {
 
 fn not_leader(local: &LocalReplica) -> Failure {
     Failure::NotLeader(local.leader_store())
+}
+
+const MOVED: &str = "the partition has split";
+
+/// See [`Member::has_split`].
+fn check_map(member: &Member, local: &LocalReplica, splits: Option<u32>) -> Result<(), Failure> {
+    if member.has_split(local, splits) { Err(refuse(Code::Moved, MOVED)) } else { Ok(()) }
+}
+
+/// The answer to a write by an outdated map, if it is one. The refusal is final: no earlier attempt has taken effect, or can.
+fn answer_if_moved(
+    member: &Member,
+    local: &LocalReplica,
+    splits: Option<u32>,
+    key: KeyDigest,
+    body: BodyDigest,
+) -> Option<Result<AppliedKey, Failure>> {
+    let moved = check_map(member, local, splits).err()?;
+    let rows = local.rows.as_ref()?;
+    if !splits::has_all_cuts(&member.meta.borrow(), local) {
+        return Some(Err(not_leader(local)));
+    }
+    // After the cut, the same key may have brought only some of the rows.
+    let cut = rows.lineage().cut_after(splits?).unwrap_or_default();
+    Some(rows.key(key).filter(|known| known.index < cut.0 && known.body == body).ok_or(moved))
 }
 
 /// Admits changes of keys or jobs to a partition. Waits while too many others are not committed yet.

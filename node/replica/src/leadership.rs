@@ -1,4 +1,4 @@
-//! The leader of one partition in one term. Rows are proposed only here.
+//! The leader of one partition in one term, up to a cut. Rows are proposed only here.
 //!
 //! The leader looks up every idempotency key before it proposes an entry. A known key is in one of three places: in the
 //! applied rows, in the [`Backlog`] (entries of earlier terms that are committed and not applied here), or in the
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use raftduck_consensus::Proposal;
 use raftduck_model::ledger::LedgerOp;
-use raftduck_model::{CommandBody, KeyDigest, LogIndex, LogTime, Stamp};
+use raftduck_model::{CommandBody, KeyDigest, LogIndex, LogTime, Split, Stamp};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -34,6 +34,7 @@ use self::proposer::Proposer;
 use self::write::Lookup;
 use crate::expiry;
 use crate::queues::{QueueCall, QueueManager};
+use crate::rows::PartitionRows;
 
 /// The capacity of each queue of requests. Their bytes are limited, since each request is already admitted.
 const QUEUE_CAPACITY: usize = 4096;
@@ -50,6 +51,8 @@ struct Inner {
     queue_calls: mpsc::Sender<QueueCall>,
     context: LeaderContext,
     upto: LogIndex,
+    /// That of the partition when it began.
+    generation: u32,
     /// Stops the tasks when the last handle is dropped.
     _end_on_drop: DropGuard,
 }
@@ -69,6 +72,7 @@ impl Leadership {
             queue_calls,
             context: context.clone(),
             upto,
+            generation: context.rows.lineage().generation(),
             _end_on_drop: ended.clone().drop_guard(),
         };
         tokio::spawn({
@@ -111,6 +115,21 @@ impl Leadership {
     /// previewed or applied.
     pub(crate) fn propose(&self, body: CommandBody) -> Proposal {
         self.0.context.propose(body)
+    }
+
+    /// Proposes a cut, and nothing else from then on. It has to be repeated until the cut is applied.
+    pub(crate) fn cut(&self, split: Split) -> Proposal {
+        *self.0.context.is_sealed.write() = true;
+        self.propose(CommandBody::Cut(split))
+    }
+
+    /// Whether its cut is applied, so that another has to take its place.
+    pub(crate) fn is_cut(&self) -> bool {
+        *self.0.context.is_sealed.read() && self.0.context.rows.lineage().generation() > self.0.generation
+    }
+
+    pub(crate) fn generation(&self) -> u32 {
+        self.0.generation
     }
 
     /// Like [`Self::propose`], for a command that gets a stamp above `after`.

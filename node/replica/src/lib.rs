@@ -41,6 +41,7 @@ mod rows;
 mod shared_run;
 mod space;
 mod speculation;
+mod splits;
 mod tasks;
 #[cfg(test)]
 mod testing;

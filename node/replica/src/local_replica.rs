@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use raftduck_consensus::{Group, Role, Stopped, TransferError};
+use raftduck_model::kv::Lineage;
 use raftduck_model::meta::Replica;
 use raftduck_model::{GroupId, LogIndex, ReplicaId, Stamp, StoreId};
 use tokio::time::timeout;
@@ -12,6 +13,7 @@ use tokio::time::timeout;
 use crate::admission::Budgets;
 use crate::leadership::Leadership;
 use crate::lookahead::Lookahead;
+use crate::rows::PartitionRows;
 
 /// How long to wait for a replica to become leader when it is asked to.
 const HAND_OVER: Duration = Duration::from_secs(1);
@@ -85,6 +87,10 @@ impl LocalReplica {
             Some(rows) => rows.reach(&self.group, index).await,
             None => self.group.wait_applied(index).await,
         }
+    }
+
+    pub(crate) fn lineage(&self) -> Lineage {
+        self.rows.as_ref().map(|rows| rows.lineage()).unwrap_or_default()
     }
 
     /// An entry after which none has a stamp up to this one, if this replica knows of one.

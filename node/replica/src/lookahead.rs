@@ -10,16 +10,17 @@ mod pending;
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicIsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicIsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot};
 use raftduck_consensus::{Group, StateMachine, Stopped};
-use raftduck_model::kv::{KeyEvent, KeyRange, KeyView, StoredKeys, VersionedValue};
+use raftduck_model::kv::{KeyEvent, KeyRange, KeyView, Lineage, StoredKeys, VersionedValue};
 use raftduck_model::{
-    Command, KeyDigest, LogId, LogIndex, LogTime, PartitionId, Payload, SchemaVersion, Stamp, TableId,
+    Command, KeyDigest, LogId, LogIndex, LogTime, PartitionId, Payload, SchemaVersion, Split, Stamp, TableId,
 };
 use raftduck_txn::Ledger;
 use tokio::sync::watch;
@@ -281,6 +282,14 @@ impl PartitionRows for Lookahead {
 
     fn checkpointed(&self) -> Option<LogId> {
         self.applied.checkpointed()
+    }
+
+    fn lineage(&self) -> Lineage {
+        self.applied.lineage()
+    }
+
+    fn prepare_split(&self, split: Split) -> BoxFuture<'_, io::Result<()>> {
+        self.applied.prepare_split(split)
     }
 }
 

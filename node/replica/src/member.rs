@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use raftduck_consensus::{Group, Host, HostConfig, Timing};
+use raftduck_consensus::{Group, Host, HostConfig, Timing, blocking};
 use raftduck_model::meta::Meta;
+use raftduck_model::placement::SplitReport;
 use raftduck_model::{GroupId, Stamp, StoreId};
 use raftduck_txn::Stamper;
 use raftduck_wal::{Room, Wal};
@@ -124,6 +125,7 @@ pub struct Member {
     pub(crate) budgets: Budgets,
     pub(crate) flow_control: FlowControl,
     pub(crate) settler: Settler,
+    pub(crate) split_report: Mutex<SplitReport>,
     pub(crate) cluster_clock: ClusterClock,
     pub(crate) key_growth: KeyGrowth,
     /// Free KiB of [`Config::max_request_bytes`].
@@ -192,6 +194,7 @@ impl Member {
             budgets: Budgets::of_store(config.max_unapplied_bytes),
             flow_control: FlowControl::default(),
             settler: Settler::default(),
+            split_report: Mutex::default(),
             cluster_clock: ClusterClock::default(),
             key_growth: KeyGrowth::default(),
             request_budget: Arc::new(Semaphore::new(config.max_request_bytes / KIB)),
@@ -216,6 +219,16 @@ impl Member {
         self.meta_machine.read().clone()
     }
 
+    pub fn split_report(&self) -> SplitReport {
+        *self.split_report.lock()
+    }
+
+    /// See [`VolumeRecords::free_bytes`].
+    pub async fn free_bytes(&self) -> Option<u64> {
+        let records = self.records.clone();
+        blocking(move || records.free_bytes()).await.ok()?
+    }
+
     /// Bytes of rows that were admitted here and are not applied yet.
     pub fn unapplied_bytes(&self) -> usize {
         self.budgets.used_bytes()
@@ -236,6 +249,7 @@ impl Member {
         LeaderContext {
             group,
             term,
+            is_sealed: Arc::default(),
             rows,
             clock,
             stamper,
@@ -246,6 +260,14 @@ impl Member {
             follower_memory,
             reply_budget,
         }
+    }
+
+    /// Whether a partition here has split since the map with so many `splits`. A reader asks after its read. A writer asks
+    /// once it has the leadership that will propose, since that ends with a cut.
+    pub fn has_split(&self, local: &LocalReplica, splits: Option<u32>) -> bool {
+        let (Some(splits), Some(partition)) = (splits, local.id().partition()) else { return false };
+        // After a recovery, the map may know more than a partition that began anew.
+        local.lineage().generation() > splits || self.meta.borrow().generation(partition) > splits
     }
 
     /// The answer if another store leads.

@@ -338,10 +338,10 @@ impl QueueManager {
 
     /// Asks a quorum whether this replica still leads. If it does, the queues in memory are the newest state.
     fn confirm(&self) -> BoxFuture<'static, Decision> {
-        let (group, term) = (self.context.group.clone(), self.context.term);
+        let (group, term, is_sealed) = (self.context.group.clone(), self.context.term, self.context.is_sealed.clone());
         Box::pin(async move {
             match group.read_index().await {
-                Ok(at) => Decision::Done { held: at.term == term, index: LogIndex(at.index) },
+                Ok(at) => Decision::Done { held: at.term == term && !*is_sealed.read(), index: LogIndex(at.index) },
                 Err(_) => Decision::Done { held: false, index: LogIndex(0) },
             }
         })

@@ -52,6 +52,9 @@ async fn follow(local: &LocalReplica, member: &Member) {
             member.groups_changed.send_replace(());
         }
         let leads = (role == Role::Leader).then_some(term);
+        if local.leadership().is_some_and(|leadership| leadership.is_cut()) {
+            set(Readiness::NotReady);
+        }
         let ready = local.ready_term();
         if ready.is_some() && ready != leads {
             set(Readiness::NotReady);
@@ -105,6 +108,9 @@ async fn prepare(local: &LocalReplica, term: u64, member: &Member) -> Option<Rea
         tracing::debug!(group = %local.id(), %error, "a new leader could not read its log yet");
     });
     let backlog = backlog.ok()?;
+    if let Some(cut) = backlog.cut {
+        local.group.wait_applied(cut).await.ok()?;
+    }
     let clock = LogClock::start(rows.time().max(backlog.time), (member.config.wall_clock)());
     let last_stamp = rows.with_ledger(|ledger| ledger.stamp()).max(backlog.stamp);
     let context = member.leader_context(local.group.clone(), term, rows.clone(), clock, last_stamp);

@@ -14,6 +14,7 @@ use crate::lookahead::Lookahead;
 use crate::member::Member;
 use crate::meta::MetaMachine;
 use crate::readiness;
+use crate::splits::{self, Gate};
 
 /// Why a replica was not opened, or not removed.
 #[derive(Debug, thiserror::Error)]
@@ -119,8 +120,12 @@ impl Member {
             }
             None => None,
         };
-        let (machine, meta): (Arc<dyn StateMachine>, _) = match &rows {
-            Some(rows) => (rows.clone(), None),
+        let (machine, meta): (Arc<dyn StateMachine>, _) = match rows.clone().zip(group.partition()) {
+            Some((rows, partition)) => {
+                let floor = splits::floor(&self.meta.borrow(), partition, replica.id);
+                let (registry, groups_changed) = (self.registry.clone(), self.groups_changed.clone());
+                (Arc::new(Gate { rows, replica: replica.id, floor, registry, groups_changed }), None)
+            }
             None => {
                 let (records, published) = (self.records.clone(), self.publish_meta.clone());
                 let machine = Arc::new(MetaMachine::open(records, published, self.config.level)?);
@@ -206,7 +211,7 @@ impl Member {
     }
 
     /// Deletes a group's state, then its log. Returns once neither would come back after a crash.
-    async fn delete(&self, group: GroupId) -> Result<(), ReplicaError> {
+    pub(crate) async fn delete(&self, group: GroupId) -> Result<(), ReplicaError> {
         match group.partition() {
             None => {
                 *self.meta_machine.write() = None;

@@ -10,10 +10,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use raftduck_consensus::{Proposal, ProposeError, StateMachine};
-use raftduck_model::kv::{KeyEvent, VersionedValue};
+use raftduck_model::kv::{KeyEvent, Lineage, VersionedValue};
 use raftduck_model::ledger::TxnId;
 use raftduck_model::{
-    BodyDigest, CommittedAppend, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, SchemaVersion, Table, TableId,
+    BodyDigest, CommittedAppend, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, SchemaVersion, Split, Table,
+    TableId,
 };
 use raftduck_txn::{TableSnapshot, Verdict, Visibility};
 use raftduck_wire::proto::store::{Premise, QueryError, QueryFrame, RowsPart};
@@ -34,6 +35,11 @@ pub trait RowStore: Send + Sync + 'static {
     /// other stores should lead.
     fn damaged(&self) -> BoxFuture<'_, ()> {
         Box::pin(pending())
+    }
+
+    /// The space that the rows of all partitions take on the volume.
+    fn stored_bytes(&self) -> u64 {
+        0
     }
 
     /// Deletes a partition. Returns once it would not come back after a crash.
@@ -90,6 +96,16 @@ pub trait PartitionRows: StateMachine {
 
     /// The last entry whose effects are in a finished checkpoint. The log may be purged up to it.
     fn checkpointed(&self) -> Option<LogId>;
+
+    fn lineage(&self) -> Lineage {
+        Lineage::decode(self.value(Lineage::KEY))
+    }
+
+    /// Does the work of the partition's next split for the rows that it has now, so that the cut takes no time. No reader can
+    /// tell. It can be dropped, and called again.
+    fn prepare_split(&self, _split: Split) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
 }
 
 /// The most keys in one read, during which all keys of the partition are locked. The caller parses them on a

@@ -13,6 +13,7 @@ mod reconfigure;
 mod register;
 mod replica_lifecycle;
 mod save_membership;
+mod split;
 
 use std::sync::Arc;
 
@@ -56,6 +57,7 @@ impl Member {
             self.spawn("control the flow of rows", poll_replicas::run(self.clone()));
             self.spawn("read clocks", poll_clocks::run(self.clone()));
             self.spawn("settle transactions", settle::run(self.clone()));
+            self.spawn("split partitions", split::run(self.clone()));
             self.spawn("drop tables", drop_tables::run(self.clone()));
             self.spawn("purge catalog", purge_catalog::run(self.clone()));
             self.spawn("purge logs", purge_log::run(self.clone()));

@@ -1,30 +1,29 @@
 //! Distributes rows by the hash of a column, which has to be of a type that a partition key can have.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 
 use arrow::array::{Array, AsArray};
 use arrow::datatypes::{
     DataType, Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type, Int64Type, TimeUnit,
     TimestampMicrosecondType, TimestampNanosecondType, UInt8Type, UInt16Type, UInt32Type, UInt64Type,
 };
-use raftduck_model::PartitionId;
-use raftduck_model::hash::{KeyValue, key_hash, partition_of_hash};
+use raftduck_model::hash::{KeyValue, key_hash};
+use raftduck_model::{PartitionId, Partitioning};
 
 /// The indices of each partition's rows, if `column` is the partition key. `None` if its type cannot be a key.
-pub fn rows_by_hash(column: &dyn Array, partitions: NonZeroU32) -> Option<BTreeMap<PartitionId, Vec<u32>>> {
+pub fn rows_by_hash(column: &dyn Array, map: Partitioning) -> Option<BTreeMap<PartitionId, Vec<u32>>> {
     // Partitions are numbered from 1.
-    let (mut rows, mut next) = (vec![Vec::new(); partitions.get() as usize + 1], 0);
+    let (mut rows, mut next) = (vec![Vec::new(); map.nth(map.count()).0 as usize], 0);
     // Rows with one key often follow each other.
     for run in key_hashes(column)?.chunk_by(u64::eq) {
-        let (partition, end) = (partition_of_hash(*run.first()?, partitions), next + run.len() as u32);
+        let (partition, end) = (map.of_hash(*run.first()?), next + run.len() as u32);
         rows.get_mut(partition.0 as usize)?.extend(std::mem::replace(&mut next, end)..end);
     }
     Some((0..).map(PartitionId).zip(rows).filter(|(_, rows)| !rows.is_empty()).collect())
 }
 
 /// The hash of each row's value. `None` if the column's type cannot be a key.
-fn key_hashes(column: &dyn Array) -> Option<Vec<u64>> {
+pub fn key_hashes(column: &dyn Array) -> Option<Vec<u64>> {
     macro_rules! integers {
         ($kind:ty) => {
             hashes(column.as_primitive::<$kind>(), |value| Some(KeyValue::Integer(i128::from(value))))
@@ -91,12 +90,12 @@ mod tests {
             (Arc::new(Date32Array::from(rows(9))), KeyValue::Date(9)),
             (Arc::new(TimestampMicrosecondArray::from(rows(9))), KeyValue::Timestamp(9)),
         ];
-        let count = NonZeroU32::new(1_000).unwrap();
+        let count = std::num::NonZeroU32::new(1_000).unwrap();
         for (column, key) in columns {
             let expected = [(key, vec![0, 1, 3]), (KeyValue::Null, vec![2])];
             let expected = expected.map(|(key, rows)| (partition_of(key, count), rows));
-            assert_eq!(rows_by_hash(&column, count), Some(expected.into()), "{key:?}");
+            assert_eq!(rows_by_hash(&column, count.into()), Some(expected.into()), "{key:?}");
         }
-        assert_eq!(rows_by_hash(&Float64Array::from(rows(1.0)), count), None);
+        assert_eq!(rows_by_hash(&Float64Array::from(rows(1.0)), count.into()), None);
     }
 }

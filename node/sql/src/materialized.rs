@@ -4,7 +4,7 @@ use raftduck_model::catalog::{
     Catalog, Expired, History, Incremental, MaterializedView, Positions, QualifiedName, SchemaName, Storage,
 };
 use raftduck_model::ident::quote;
-use raftduck_model::{Table, TableId};
+use raftduck_model::{Partitioning, Table, TableId};
 
 use crate::check::CheckError;
 
@@ -98,18 +98,25 @@ impl Span {
     /// DuckDB skips row groups by the comparisons with constants, and not by a look-up in a list.
     fn condition(&self) -> String {
         let width = self.after.len().div_ceil(SPAN_TERMS).max(1);
-        let terms = self.after.chunks(width).enumerate().map(|(number, after)| {
-            let (first, least) = (number * width, after.iter().min().unwrap_or(&0));
-            let most = self.until.iter().flat_map(|until| until.iter().skip(first).take(width)).max();
+        let term = |partitions: String, first: usize, count: usize| {
+            let least = self.after.iter().skip(first).take(count).min().unwrap_or(&0);
+            let most = self.until.iter().flat_map(|until| until.iter().skip(first).take(count)).max();
             let upper = most.map(|most| format!(" AND _idx <= {most}")).unwrap_or_default();
-            format!("_part BETWEEN {} AND {} AND _idx > {least}{upper}", first + 1, first + after.len())
-        });
-        let mut condition = any(terms);
-        if width > 1 {
-            let bounds = [(">", Some(&self.after)), ("<=", self.until.as_ref())];
-            for (operator, bounds) in bounds.into_iter().filter_map(|(operator, bounds)| Some((operator, bounds?))) {
-                condition += &format!(" AND _idx {operator} ([{}]::UBIGINT[])[_part]", listed(bounds));
-            }
+            format!("_part {partitions} AND _idx > {least}{upper}")
+        };
+        let buckets = self.after.len();
+        let terms = (0..buckets)
+            .step_by(width)
+            .map(|first| term(format!("BETWEEN {} AND {}", first + 1, buckets.min(first + width)), first, width));
+        // Partitions that have split off share the positions of their buckets.
+        let mut condition = any(terms.chain([term(format!("> {buckets}"), 0, buckets)]));
+        let (bucket, is_exact) = (
+            Partitioning::bucket_sql(buckets),
+            if width > 1 { String::new() } else { format!("_part <= {buckets} OR ") },
+        );
+        let bounds = [(">", Some(&self.after)), ("<=", self.until.as_ref())];
+        for (operator, bounds) in bounds.into_iter().filter_map(|(operator, bounds)| Some((operator, bounds?))) {
+            condition += &format!(" AND ({is_exact}_idx {operator} ([{}]::UBIGINT[])[{bucket}])", listed(bounds));
         }
         condition
     }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_model::Distribution;
-use raftduck_model::hash::partition_of_hash;
 use raftduck_model::ids::{PartitionId, StoreId, TableId};
 use raftduck_model::meta::Meta;
 use raftduck_model::table::{Column, Table};
@@ -204,9 +203,9 @@ pub fn plan(facts: &StatementInfo, catalog: &Meta, holdings: &[StorePartitions])
     if facts.tables.is_empty() {
         return Ok(facts.process.clone().map_or(Plan::Catalog, Plan::Process));
     }
-    let partitions = catalog.partition_count().ok_or(PlanError::NoPartitions)?;
+    let map = catalog.partitioning().ok_or(PlanError::NoPartitions)?;
     let needed: BTreeSet<PartitionId> = match &facts.keys {
-        Some(keys) => keys.iter().map(|key| partition_of_hash(*key, partitions)).collect(),
+        Some(keys) => keys.iter().map(|key| map.of_hash(*key)).collect(),
         None => catalog.partitions.iter().map(|partition| partition.id).collect(),
     };
     let reads_everywhere = facts.tables.keys().any(|id| catalog.tables.get(id).is_some_and(Table::is_replicated));

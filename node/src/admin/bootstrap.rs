@@ -22,19 +22,20 @@ pub(crate) async fn command(options: BootstrapOptions) -> anyhow::Result<()> {
     let request = BootstrapRequest {
         cluster_uuid: ClusterId(options.cluster_uuid),
         stores: without_empty(&options.stores),
-        partitions: options.partitions,
+        partitions: options.partitions.unwrap_or(BootstrapRequest::DEFAULT_PARTITIONS),
+        auto_split: options.partitions.is_none(),
         replication: options.replication,
     };
     let wait = (!options.no_wait).then(|| Duration::from_secs(options.timeout_s));
     let asked = (request.partitions, request.replication);
     let (partitions, replication) = match run(&request, credential, wait).await? {
-        Some(meta) => (meta.partition_count().map_or(0, u32::from), meta.replication),
+        Some(meta) => (meta.partitions.len() as u32, meta.replication),
         None => asked,
     };
-    if (partitions, replication) != asked {
+    if options.partitions.is_some_and(|asked| asked != partitions) || replication != request.replication {
         eprint_line!(
             "warning: the cluster already exists with --partitions {partitions} and --replication {replication}, \
-             which cannot change. See docs/operating/sizing.md"
+             which only `raftduck resize` changes"
         );
     }
     print_line!("cluster {}: {} stores, {partitions} partitions", request.cluster_uuid, request.stores.len());

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use raftduck_model::ByteSize;
+use raftduck_model::meta::PartitionTarget;
 use uuid::Uuid;
 
 use super::secret::ClusterToken;
@@ -38,6 +40,32 @@ pub(crate) struct AdminOptions {
     pub worker: String,
     #[command(flatten)]
     pub secret: ClusterToken,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ResizeOptions {
+    /// How many partitions there should be: twice or four times as many makes even ones. With `auto`, they split when they grow
+    /// large or workers are added. They never merge.
+    #[arg(long, value_name = "N|auto", value_parser = partition_target)]
+    pub partitions: Option<PartitionTarget>,
+    /// Like `--partitions auto`, with the size beyond which they split instead of 16GiB.
+    #[arg(long, conflicts_with = "partitions", value_name = "SIZE")]
+    pub partition_size: Option<ByteSize>,
+    /// How many replicas each partition should have.
+    #[arg(long, value_name = "N")]
+    pub replication: Option<u32>,
+    /// Returns at once. `raftduck status` shows the progress.
+    #[arg(long)]
+    pub no_wait: bool,
+    #[command(flatten)]
+    pub admin: AdminOptions,
+}
+
+fn partition_target(text: &str) -> Result<PartitionTarget, &'static str> {
+    if text == "auto" {
+        return Ok(PartitionTarget::AUTO);
+    }
+    text.parse().map(PartitionTarget::Count).map_err(|_| "that is neither a number nor `auto`")
 }
 
 #[derive(Args, Debug)]

@@ -94,7 +94,13 @@ fn summary_text(cluster: &ClusterAnswer) -> String {
         _ => String::new(),
     };
     let archive = cluster.archive.as_ref().map(archive_line).unwrap_or_default();
-    text + &archive + &upgrade + &leaderless_warning(cluster) + &full_volumes_warning(cluster) + &file_warnings(cluster)
+    let resizing: String = cells(cluster.resizing.iter().cloned()).into_iter().map(|line| line + "\n").collect();
+    text + &archive
+        + &resizing
+        + &upgrade
+        + &leaderless_warning(cluster)
+        + &full_volumes_warning(cluster)
+        + &file_warnings(cluster)
 }
 
 fn file_warnings(cluster: &ClusterAnswer) -> String {

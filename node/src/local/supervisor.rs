@@ -144,6 +144,7 @@ impl LocalCluster {
     async fn bootstrap(&self) -> anyhow::Result<()> {
         let data_folder = &self.plan.data_folder;
         let request = BootstrapRequest {
+            auto_split: false,
             cluster_uuid: ClusterId(data_folder.cluster),
             stores: (1..=data_folder.first_workers).map(|worker| self.worker_address(worker)).collect(),
             partitions: self.partitions(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftduck_model::ledger::{Commit, KeyedRequest, LedgerOp, Owner, TxnId, Writer};
-use raftduck_model::{PartitionId, Stamp};
+use raftduck_model::{PartitionId, Partitioning, Stamp};
 
 use crate::call::Call;
 
@@ -17,6 +17,8 @@ pub struct Coordinator {
     /// The partitions that may have writes of it, each with the number of the last that was sent there.
     partitions: BTreeMap<PartitionId, u64>,
     sent: u64,
+    /// The version of the map that `partitions` follows.
+    splits: u32,
 }
 
 /// A point to which a transaction can roll back. The default is its beginning.
@@ -30,7 +32,7 @@ pub struct Savepoint {
 impl Coordinator {
     pub fn new(txn: TxnId) -> Self {
         let writer = Writer { txn, epoch: 0 };
-        Self { writer, begun: None, last: Stamp::default(), partitions: BTreeMap::new(), sent: 0 }
+        Self { writer, begun: None, last: Stamp::default(), partitions: BTreeMap::new(), sent: 0, splits: 0 }
     }
 
     /// Goes on with a transaction beside other coordinators. None of them may roll back to a savepoint.
@@ -45,6 +47,17 @@ impl Coordinator {
 
     pub fn begun(&self) -> Option<Stamp> {
         self.begun
+    }
+
+    /// Adds the partitions that have inherited its writes by the splits up to this map. Call it before each write, and before
+    /// a rollback, whose calls have to name the map.
+    pub fn follow(&mut self, map: Partitioning) {
+        for split in map.splits_since(self.splits) {
+            if let Some(sent) = self.partitions.get(&split.parent).copied() {
+                self.partitions.entry(split.child).and_modify(|own| *own = sent.max(*own)).or_insert(sent);
+            }
+        }
+        self.splits = self.splits.max(map.splits);
     }
 
     /// Call it before a write is sent. Returns its writer, and the stamp above which it has to be.

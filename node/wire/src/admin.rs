@@ -14,7 +14,9 @@ use serde_json::Value;
 
 use self::answer::{error_response, transport_error};
 use crate::credential::Credential;
-use crate::http::{BootstrapRequest, EntryReport, FinaliseRequest, Identity, PassOverRequest, Problem, Safety};
+use crate::http::{
+    BootstrapRequest, EntryReport, FinaliseRequest, Identity, PassOverRequest, Problem, ResizeRequest, Safety,
+};
 
 mod answer;
 
@@ -33,6 +35,8 @@ pub mod path {
     pub const WITHOUT_TABLES: &str = "tables=none";
     /// POST: raises the cluster's level.
     pub const FINALISE: &str = "/admin/v1/finalise";
+    /// POST: sets how many partitions and replicas there should be.
+    pub const RESIZE: &str = "/admin/v1/resize";
     /// PUT: starts moving all replicas away from a store. DELETE: stops that.
     pub const DRAIN: &str = "/admin/v1/stores/{store}/drain";
     /// GET: whether a store can be removed without losing replicas.
@@ -138,6 +142,8 @@ pub enum Order {
     EndRestart(StoreId),
     /// Raises the cluster's level to this one. Afterwards, the cluster refuses older releases.
     Finalise(u32),
+    /// Sets how many partitions and replicas there should be. The stores get there in the background.
+    Resize(ResizeRequest),
 }
 
 impl Order {
@@ -152,6 +158,7 @@ impl Order {
             }
             Self::PermitRestart(store) => (Method::POST, of(path::RESTART_PERMIT, store), None),
             Self::EndRestart(store) => (Method::DELETE, of(path::RESTART_PERMIT, store), None),
+            Self::Resize(request) => (Method::POST, path::RESIZE.to_owned(), serde_json::to_value(request).ok()),
             Self::Finalise(level) => {
                 let request = FinaliseRequest { level: *level };
                 (Method::POST, path::FINALISE.to_owned(), serde_json::to_value(request).ok())

@@ -25,7 +25,9 @@ mod queues;
 mod schedules;
 mod transactions;
 
-pub use admin::{BootstrapRequest, EntryReport, FinaliseRequest, Identity, PassOverRequest, Safety, Space};
+pub use admin::{
+    BootstrapRequest, EntryReport, FinaliseRequest, Identity, PassOverRequest, ResizeRequest, Safety, Space,
+};
 pub use backups::{
     BackupInfo, BackupsAnswer, OperationInfo, OperationKind, OperationRequest, OperationState, OperationsAnswer,
     RestorePoint, UnusableBackup,

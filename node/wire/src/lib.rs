@@ -15,6 +15,7 @@ pub mod multiplex;
 pub mod process;
 pub mod rope;
 pub mod rpc;
+mod splits;
 pub mod tls;
 
 /// The gRPC protocols between processes, generated from `proto/`. Their documentation is in those files.

@@ -21,7 +21,7 @@ use raftduck_model::{Feature, GroupId, Stamp};
 use raftduck_replica::{LocalReplica, Member, calls, catch_up, stopped_groups};
 use raftduck_wire::admin::{Code, path};
 use raftduck_wire::credential::Credential;
-use raftduck_wire::http::{BootstrapRequest, FinaliseRequest, Identity, Space, media};
+use raftduck_wire::http::{BootstrapRequest, FinaliseRequest, Identity, ResizeRequest, Space, media};
 use tokio::time::Instant;
 
 use self::extract::JsonBody;
@@ -59,6 +59,7 @@ pub(crate) fn router(worker: Arc<Worker>) -> Router {
         .route(path::CLUSTER, get(cluster))
         .route(path::COMMITTED, get(committed))
         .route(path::FINALISE, post(finalise))
+        .route(path::RESIZE, post(resize))
         .merge(stores::router())
         .merge(entries::router())
         .layer(from_fn_with_state(admin.clone(), authorize));
@@ -104,6 +105,10 @@ async fn identity(State(admin): State<AdminState>) -> Json<Identity> {
     let member = admin.member();
     let replicas = member.map(|member| member.replicas()).unwrap_or_default();
     let led = replicas.iter().filter(|local| metrics::is_leader(local)).count();
+    let free_bytes = match admin.worker.opened() {
+        Some(store) => store.member.free_bytes().await.map(|free| free + store.engine.free_bytes()),
+        None => None,
+    };
     Json(Identity {
         store: admin.worker.store(),
         cluster: admin.worker.cluster(),
@@ -113,6 +118,8 @@ async fn identity(State(admin): State<AdminState>) -> Json<Identity> {
         leads_meta: member.and_then(|member| member.group(GroupId::META)).is_some_and(|meta| metrics::is_leader(&meta)),
         space: member.map_or(Space::Enough, |member| member.space.borrow().min(Space::Full)),
         stopped: replicas.iter().filter(|local| !is_running(local)).map(LocalReplica::id).collect(),
+        free_bytes,
+        lacks_room_to_split: member.is_some_and(|member| member.split_report().lacks_room),
     })
 }
 
@@ -165,6 +172,16 @@ async fn finalise(State(admin): State<AdminState>, JsonBody(request): JsonBody<F
     propose(&admin, MetaCommand::RaiseLevel { to: request.level, at }).await
 }
 
+async fn resize(State(admin): State<AdminState>, JsonBody(request): JsonBody<ResizeRequest>) -> Response {
+    let Some(member) = admin.member() else { return no_cluster() };
+    // The command would halt a replica of an earlier release.
+    if let Err(error) = member.meta.borrow().require(Feature::Resize) {
+        return problem(Code::Refused, &error.to_string());
+    }
+    let ResizeRequest { partitions, replication } = request;
+    propose(&admin, MetaCommand::Resize { partitions, replication }).await
+}
+
 /// Sends a command to the meta group's leader, on whichever store it is.
 async fn propose(admin: &AdminState, command: MetaCommand) -> Response {
     let Some(member) = admin.member() else { return no_cluster() };
@@ -213,7 +230,9 @@ async fn readyz(State(admin): State<AdminState>) -> Response {
     } else {
         stopped_groups(member, CATCH_UP_TIMEOUT / 2).await
     };
-    replicas.retain(|local| !stopped.contains(&local.id()));
+    // A split's child has its first election in a moment.
+    let newborn = member.meta.borrow().open_split().filter(|_| has_caught_up).map(|split| split.child.group());
+    replicas.retain(|local| !stopped.contains(&local.id()) && Some(local.id()) != newborn);
     let without = replicas.iter().filter(|local| !knows_leader(local)).count();
     if without > 0 {
         return problem(Code::NoLeader, &format!("{without} of this store's groups know no leader"));

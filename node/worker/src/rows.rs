@@ -45,7 +45,11 @@ impl RowStore for EngineRows {
     }
 
     fn has(&self, partition: PartitionId) -> bool {
-        self.engine.partitions().contains_key(&partition)
+        self.engine.has(partition)
+    }
+
+    fn stored_bytes(&self) -> u64 {
+        self.engine.stats().file_bytes.saturating_sub(self.engine.free_bytes())
     }
 
     fn damage_reason(&self, partition: PartitionId) -> Option<String> {

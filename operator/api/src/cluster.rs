@@ -43,7 +43,7 @@ use crate::{AnalyticsClusterStatus, Auth, Backup, Bootstrap, Connection, Control
         json_path = ".spec.workers.replicas",
         description = "Workers that the spec requests."
     ),
-    printcolumn(name = "Partitions", type_ = "integer", json_path = ".spec.partitions"),
+    printcolumn(name = "Partitions", type_ = "integer", json_path = ".status.partitionMap.partitions"),
     printcolumn(
         name = "Under-replicated",
         type_ = "integer",
@@ -83,23 +83,16 @@ pub struct AnalyticsClusterSpec {
     /// The gateways that take rows and SQL.
     #[serde(default)]
     pub control: Control,
-    /// The number of partitions, which can never change: four times the most workers there will ever be.
-    #[serde(default = "partitions")]
+    /// A fixed number of partitions, which can be raised. If absent, there are 12 at first, which split as the cluster grows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4096))]
-    #[x_kube(validation = Rule::new("self == oldSelf").message(Message::Expression(
-        "'partitions cannot be changed: there are always %d; to have more, make another cluster and copy the rows'\
-         .format([oldSelf])".into(),
-    )))]
-    pub partitions: i32,
+    pub partitions: Option<i32>,
     /// Copies of each partition, each on a different worker: 1, 3 or 5.
     #[serde(default = "replication_factor")]
     #[x_kube(
         validation = Rule::new("self in [1, 3, 5]").message(Message::Expression(
             "'replicationFactor must be 1, 3 or 5, not %d: an even number survives no more than the one below it'\
              .format([self])".into(),
-        )),
-        validation = Rule::new("self == oldSelf").message(Message::Expression(
-            "'this release cannot change replicationFactor: it is %d'.format([oldSelf])".into(),
         ))
     )]
     pub replication_factor: i32,
@@ -181,10 +174,6 @@ pub struct PullSecret {
     /// The Secret's name, in the cluster's namespace.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
-}
-
-fn partitions() -> i32 {
-    12
 }
 
 fn replication_factor() -> i32 {

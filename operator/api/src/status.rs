@@ -81,6 +81,9 @@ pub struct PartitionMapStatus {
     /// Partitions of which a copy is being moved.
     #[serde(default)]
     pub moving: i32,
+    /// The number of partitions.
+    #[serde(default)]
+    pub partitions: i32,
     /// Partitions without a leader. The meta group counts as one.
     #[serde(default)]
     pub without_leader: i32,

@@ -118,6 +118,11 @@ pub struct Storage {
             ))
     )]
     pub size: String,
+    /// If set, a volume with less than a quarter free grows by half, up to this size.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 32))]
+    #[x_kube(validation = Rule::new("isQuantity(self)").message("write the size as a number and Gi or Ti, such as 1Ti"))]
+    pub max_size: Option<String>,
     /// The volume's storage class. If absent, the Kubernetes cluster's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub class_name: Option<String>,

@@ -6,6 +6,7 @@ use raftduck_operator_api::{ClaimPolicy, ReplaceLost};
 
 use super::{Decision, Step};
 use crate::observe::{Growth, Observed};
+use crate::quantity::Bytes;
 use crate::validate::Cluster;
 
 pub(crate) fn decide(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
@@ -57,14 +58,15 @@ fn set_owned(cluster: &Cluster, observed: &Observed, owned: bool) -> Vec<Step> {
 /// Enlarges each volume by itself. The StatefulSet's template, which sets the size of later volumes, changes
 /// separately.
 fn grow(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
-    let size = cluster.workers.volume_size;
     let pods = decision.pods.count.max(decision.pods.unconfirmed);
     // A retired volume is enlarged only when its worker returns, and a pending claim only once it has a volume.
     let there = observed.claims.iter().filter(|(_, claim)| !claim.deleting && !claim.pending);
     for (ordinal, claim) in there.filter(|(ordinal, claim)| !claim.retired || **ordinal < pods) {
         let name = cluster.name.claim(*ordinal);
+        let size = size_by_use(cluster, observed, *ordinal)
+            .map_or(cluster.workers.volume_size, |size| size.max(cluster.workers.volume_size));
         if claim.requested.is_some_and(|requested| requested < size) {
-            decision.before.push(Step::Grow(name));
+            decision.before.push(Step::Grow(name, size));
             continue;
         }
         match &claim.growth {
@@ -85,6 +87,14 @@ fn grow(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
             ),
         }
     }
+}
+
+/// A larger size for a volume that is getting full, if the spec allows one.
+fn size_by_use(cluster: &Cluster, observed: &Observed, ordinal: u8) -> Option<Bytes> {
+    // Until the last enlargement is complete, the free space is that of the old size.
+    let claim = observed.claims.get(&ordinal).filter(|claim| matches!(claim.growth, Growth::Done))?;
+    let free = observed.stores.identities.get(&ordinal)?.free_bytes?;
+    Some(claim.requested?.grown_for(free)?.min(cluster.workers.max_volume_size?))
 }
 
 /// Marks or deletes the claims of removed workers once their stores are retired, and removes the mark when a worker

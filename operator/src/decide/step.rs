@@ -5,9 +5,10 @@ use std::net::IpAddr;
 
 use raftduck_model::StoreId;
 use raftduck_model::meta::Location;
-use raftduck_wire::http::BootstrapRequest;
+use raftduck_wire::http::{BootstrapRequest, ResizeRequest};
 
 use crate::names::ClaimName;
+use crate::quantity::Bytes;
 
 /// One change to Kubernetes or to the stores. Repeating a step changes nothing.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,8 +37,10 @@ pub enum Step {
     EndRestart(StoreId),
     /// Raises the cluster's level.
     Finalise(u32),
-    /// Enlarges a volume to the size in the spec.
-    Grow(ClaimName),
+    /// Sets the number of partitions or the replication factor.
+    Resize(ResizeRequest),
+    /// Enlarges a volume to this size.
+    Grow(ClaimName, Bytes),
     /// Deletes the StatefulSet but not its pods, so that it is created again: its claims' template cannot be changed.
     RecreateStatefulSet { uid: String },
     /// Marks a claim whose store was retired, or removes the mark.
@@ -80,6 +83,7 @@ impl Step {
                 | Self::Locate(..)
                 | Self::EndRestart(_)
                 | Self::Finalise(_)
+                | Self::Resize(_)
         )
     }
 
@@ -87,7 +91,7 @@ impl Step {
     pub fn if_refused(&self, why: &str) -> &'static str {
         match self {
             // Not for a quota, which would also refuse the new volumes once the old ones are deleted.
-            Self::Grow(_) if why.contains("must support resize") => {
+            Self::Grow(..) if why.contains("must support resize") => {
                 "; set allowVolumeExpansion in the claim's StorageClass if its driver can enlarge volumes; if not, \
                  delete the claims (kubectl delete pvc --wait=false): one worker after the other gets a new volume of \
                  the new size, and its copies from the others"
@@ -110,7 +114,8 @@ impl Step {
             Self::DeletePod { .. } => "WorkerReplaced",
             Self::EndRestart(_) => "RestartCompleted",
             Self::Finalise(_) => "LevelRaised",
-            Self::Grow(_) => "VolumeGrowing",
+            Self::Resize(_) => "Resizing",
+            Self::Grow(..) => "VolumeGrowing",
             Self::RecreateStatefulSet { .. } => "StatefulSetRecreated",
             Self::SetRetired { .. } => "VolumeMarked",
             Self::SetOwned { .. } | Self::Protect(_) | Self::SetIdentityOwned(_) => "RetentionPolicyApplied",
@@ -137,7 +142,8 @@ impl fmt::Display for Step {
             Self::DeletePod { ordinal, .. } => write!(f, "replace worker {ordinal}'s pod, which serves nothing"),
             Self::EndRestart(store) => write!(f, "the restart of store {store} is over"),
             Self::Finalise(level) => write!(f, "raise the cluster to level {level}"),
-            Self::Grow(claim) => write!(f, "grow volume {claim}"),
+            Self::Resize(_) => write!(f, "give the partitions the number and the replication factor of the spec"),
+            Self::Grow(claim, _) => write!(f, "grow volume {claim}"),
             Self::RecreateStatefulSet { .. } => {
                 write!(f, "recreate the StatefulSet around its pods, for other volumes")
             }

@@ -42,6 +42,12 @@ pub(crate) fn workers(spec: &api::Workers) -> Result<Workers, InvalidResource> {
         replicas: in_range("spec.workers.replicas", spec.replicas, 1, 64)?,
         storage: spec.storage.clone(),
         volume_size: bytes("spec.workers.storage.size", &spec.storage.size)?,
+        max_volume_size: spec
+            .storage
+            .max_size
+            .as_deref()
+            .map(|size| bytes("spec.workers.storage.maxSize", size))
+            .transpose()?,
         resources: resources("spec.workers.resources", &spec.resources)?,
         memory: amount("spec.workers.settings.memory", settings.memory.as_deref())?,
         threads: settings.threads.map(|n| in_range("spec.workers.settings.threads", n, 1, 1024)).transpose()?,

@@ -28,7 +28,6 @@ async fn the_api_server_refuses_what_cannot_be_and_says_why() {
     let message = refusal(cluster.scale(2).await);
     assert!(message.contains("replicationFactor is 3 and workers.replicas is 2"), "{message}");
     for (change, part) in [
-        (json!({"partitions": 7}), "there are always 6"),
         (json!({"workers": {"storage": {"size": "512Mi"}}}), "only grows: its size is 1Gi"),
         (json!({"replicationFactor": 4}), "must be 1, 3 or 5, not 4"),
         (json!({"workers": {"replicas": 65}}), "64"),

@@ -15,14 +15,39 @@ fn larger(more: Value) -> raftduck_operator::validate::Cluster {
 }
 
 #[test]
-fn a_resource_that_is_applied_again_with_fewer_copies_changes_none() {
+fn partitions_and_copies_follow_the_spec() {
     let (mut world, _) = World::settled(sized(3));
-    world.delete();
-    let again = cluster(json!({"replicationFactor": 1, "partitions": 24, "workers": {"replicas": 1}}));
+    (world.stores.level, world.stores.meta.level) = (9, 9);
+    for (copies, workers) in [(5, 5), (1, 1), (3, 3)] {
+        let wanted = cluster(json!({"replicationFactor": copies, "partitions": 12, "workers": {"replicas": workers}}));
+        world.reconcile_times(&wanted, 60);
+        world.settle_and_check(&wanted);
+        assert_eq!((world.stores.meta.partitions.len(), world.stores.meta.growth.max_bytes), (12, None));
+    }
+    world.reconcile_times(&sized(3), 3);
+    world.assert_degraded("SpecConflictsWithCluster", &["partitions is 6", "do not merge", "partitions: 12"]);
+    world.reconcile_times(&cluster(json!({})), 3);
+    assert!(world.stores.meta.growth.max_bytes.is_some());
+}
+
+#[test]
+fn a_volume_that_gets_full_grows_up_to_its_limit() {
+    let (mut world, _) = World::settled(sized(3));
+    world.grows = true;
+    world.reconcile_times(&cluster(json!({"partitions": 6, "workers": {"storage": {"maxSize": "20Gi"}}})), 10);
+    // Only the first worker has less than a quarter free.
+    let sizes: Vec<_> = world.claims.values().map(|claim| claim.requested).collect();
+    assert_eq!(sizes, ["20Gi", "10Gi", "10Gi"].map(|size| size.parse().ok()));
+}
+
+#[test]
+fn fewer_copies_wait_for_the_end_of_an_upgrade() {
+    let (mut world, _) = World::settled(sized(3));
+    world.stores.meta.level = 8;
+    let again = cluster(json!({"replicationFactor": 1, "partitions": 24, "level": 8, "workers": {"replicas": 1}}));
     world.reconcile_times(&again, 30);
     world.assert_replicated(&sized(3));
-    let words = ["replicationFactor is 1", "apply it with replicationFactor: 3", "partitions: 6", "--cascade=orphan"];
-    world.assert_degraded("SpecConflictsWithCluster", &words);
+    world.assert_degraded("SpecConflictsWithCluster", &["replicationFactor: 3", "partitions: 6", "spec.level 9"]);
     // One of three workers is absent. If there were only one copy of everything, that would not keep the others from
     // restarting.
     world.set.as_mut().unwrap().revision = Some("2".into());
@@ -277,7 +302,7 @@ fn an_object_whose_webhook_does_not_answer_is_said_and_holds_nothing_up() {
 
 #[test]
 fn nobody_is_told_to_delete_volumes_where_a_quota_refuses_larger_ones() {
-    let grow = Step::Grow(sized(3).name.claim(0));
+    let grow = Step::Grow(sized(3).name.claim(0), sized(3).workers.volume_size);
     let class = "only dynamically provisioned pvc can be resized and the storageclass must support resize";
     assert!(grow.if_refused(class).contains("delete the claims"));
     assert_eq!(grow.if_refused("exceeded quota: disks, requested: requests.storage=10Gi"), "");

@@ -270,11 +270,14 @@ impl SimulatedEffects<'_> {
             }
             Step::EndRestart(store) => self.tell(MetaCommand::EndRestart { store: *store })?,
             Step::Finalise(level) => self.tell(MetaCommand::RaiseLevel { to: *level, at: None })?,
-            Step::Grow(claim) => {
+            Step::Resize(to) => {
+                self.tell(MetaCommand::Resize { partitions: to.partitions, replication: to.replication })?
+            }
+            Step::Grow(claim, size) => {
                 if !world.grows {
                     return Err(refusal(403, "the storageclass that provisions the pvc must support resize").into());
                 }
-                world.claims.get_mut(&ordinal_of(claim)).unwrap().requested = Some(cluster.workers.volume_size);
+                world.claims.get_mut(&ordinal_of(claim)).unwrap().requested = Some(*size);
             }
             Step::RecreateStatefulSet { .. } => world.set = None,
             Step::SetRetired { claim, retired } => world.claims.get_mut(&ordinal_of(claim)).unwrap().retired = *retired,

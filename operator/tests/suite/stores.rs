@@ -112,6 +112,9 @@ impl Stores {
         for partition in self.meta.partitions.clone() {
             let _ = self.meta.apply(MetaCommand::PartitionCreated { partition: partition.id });
         }
+        let split = self.meta.splits() + 1;
+        self.meta.apply(MetaCommand::BeginCut { split }).unwrap();
+        self.meta.apply(MetaCommand::EndCut { split, index: raftduck_model::LogIndex(1) }).unwrap();
     }
 
     /// A worker's response about itself.
@@ -127,6 +130,8 @@ impl Stores {
         let made = self.meta.cluster.is_some();
         let led = self.meta.groups().filter(|group| made && leads(group)).count() as u32;
         Some(Identity {
+            free_bytes: Some((ordinal as u64 + 2) << 30),
+            lacks_room_to_split: false,
             store: volume.store,
             cluster: volume.cluster,
             level: self.level,

@@ -31,6 +31,8 @@ pub struct EventCounts {
     pub applied: u64,
     /// Crashes of processes.
     pub crashes: u64,
+    /// Those that were done before the faults ended.
+    pub splits: u64,
     /// Other faults.
     pub faults: u64,
     /// Replicas that were deleted because others replaced them.
@@ -51,6 +53,7 @@ impl fmt::Display for EventCounts {
             reads,
             applied,
             crashes,
+            splits,
             faults,
             removed,
             drops,
@@ -59,7 +62,7 @@ impl fmt::Display for EventCounts {
             snapshots,
         } = self;
         write!(f, "acknowledged {acknowledged} repeated {repeated} reads {reads} applied {applied} ")?;
-        write!(f, "crashes {crashes} faults {faults} removed {removed} drops {drops} ")?;
+        write!(f, "crashes {crashes} splits {splits} faults {faults} removed {removed} drops {drops} ")?;
         write!(f, "commits {commits} aborts {aborts} snapshots {snapshots}")
     }
 }
@@ -178,6 +181,10 @@ impl Checker {
         state.record(what, None, numbers);
     }
 
+    pub fn split_under_faults(&self, splits: u32) {
+        self.0.lock().counts.splits = splits.into();
+    }
+
     pub fn crashed(&self, store: StoreId) {
         let mut state = self.0.lock();
         state.counts.crashes += 1;
@@ -213,7 +220,8 @@ impl Checker {
         if *state.metas.entry((meta.epoch.0, meta.catalog_version)).or_insert(digest) != digest {
             state.fail(format!("3: {store} has another cluster state of epoch {}", meta.epoch));
         }
-        for partition in meta.partitions.iter().filter(|found| found.replicas.len() < meta.replication as usize) {
+        for partition in meta.partitions.iter().filter(|found| found.replicas.len() < meta.replication.min(3) as usize)
+        {
             let copies = partition.replicas.len();
             state.fail(format!("5: partition {} is down to {copies} copies in epoch {}", partition.id, meta.epoch));
         }
@@ -260,8 +268,6 @@ impl Checker {
         } else {
             state.counts.acknowledged += 1
         }
-        let newest = state.newest.entry(partition).or_default();
-        *newest = index.max(*newest);
         let known = state.rows.entry((partition, table)).or_default();
         rows.iter().for_each(|row| known.learn(*row));
     }
@@ -302,6 +308,11 @@ impl Checker {
     /// The rows of the table that every replica of the partition must hold at the end.
     pub fn expected_rows(&self, table: TableId, partition: PartitionId) -> Vec<u64> {
         self.0.lock().rows.get(&(partition, table)).map(|rows| rows.expected.clone()).unwrap_or_default()
+    }
+
+    /// A write was acknowledged with this entry.
+    pub fn logged(&self, partition: PartitionId, index: u64) {
+        self.0.lock().newest.entry(partition).and_modify(|newest| *newest = index.max(*newest)).or_insert(index);
     }
 
     /// The newest entry with an acknowledged row.

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use raftduck_model::catalog::{CatalogOp, TableChange};
-use raftduck_model::meta::{LEVEL, MetaCommand, MetaReply, StoreInfo};
-use raftduck_model::{Column, PartitionId, Stamp, StoreId, Table};
+use raftduck_model::meta::{LEVEL, MetaCommand, MetaReply, PartitionTarget, StoreInfo};
+use raftduck_model::{Column, PartitionId, Partitioning, Stamp, StoreId, Table};
 use raftduck_replica::Membership;
 use raftduck_wire::proto::store::query_error::Code;
 use raftduck_wire::proto::store::query_frame::Frame;
@@ -25,6 +25,7 @@ use crate::gateway::{COIN_TABLES, Gateway, QUIET_TABLE, TABLE, leader};
 use crate::machine::cluster;
 use crate::random::Random;
 use crate::rows::{FoundRow, encode};
+use crate::slices::{SLICES, slice_of, slices_of};
 
 mod bystander;
 mod calls;
@@ -68,7 +69,7 @@ pub struct Clients {
     pub jobs: Jobs,
     pub bystander: Bystander,
     gateways: Vec<Arc<Gateway>>,
-    pub partitions: u32,
+
     /// No new writes and no drains are started any more.
     pub finishing: AtomicBool,
     /// The number of writes that wait for an answer.
@@ -129,13 +130,7 @@ struct Answer {
 }
 
 impl Clients {
-    pub fn new(
-        seed: u64,
-        membership: &Membership,
-        partitions: u32,
-        check: Arc<Checker>,
-        bug: Option<InjectedBug>,
-    ) -> Self {
+    pub fn new(seed: u64, membership: &Membership, check: Arc<Checker>, bug: Option<InjectedBug>) -> Self {
         let gateway = |number| Arc::new(Gateway::new(membership, Random::new(seed, 10 + number)));
         Self {
             check,
@@ -145,7 +140,6 @@ impl Clients {
             jobs: Jobs::default(),
             bystander: Bystander::default(),
             gateways: (0..GATEWAYS).map(gateway).collect(),
-            partitions,
             finishing: AtomicBool::new(false),
             pending: AtomicUsize::new(0),
             transactions: AtomicUsize::new(0),
@@ -164,7 +158,7 @@ impl Clients {
             cluster: cluster(),
             stores: first.map(info).collect(),
             replicas: membership.meta.clone(),
-            partitions: self.partitions,
+            partitions: SLICES.buckets.get(),
             replication: 3,
             placement: Default::default(),
         };
@@ -194,6 +188,7 @@ impl Clients {
         tokio::spawn(self.clone().send_late_copies());
         tokio::spawn(self.clone().raise_level(membership.level, coins[1].clone()));
         tokio::spawn(self.clone().drain_stores());
+        tokio::spawn(self.clone().resize());
         self.change_schema(table).await?;
         std::future::pending().await
     }
@@ -213,12 +208,13 @@ impl Clients {
         }
     }
 
-    fn partition_ids(&self) -> impl Iterator<Item = PartitionId> + use<> {
-        (1..=self.partitions).map(PartitionId)
+    fn random_slice(&self) -> PartitionId {
+        SLICES.nth(self.random.below(SLICES.count() as usize) as u32)
     }
 
-    fn random_partition(&self) -> PartitionId {
-        PartitionId(1 + self.random.below(self.partitions as usize) as u32)
+    /// A new row of this slice.
+    fn row_in(&self, slice: u32) -> u64 {
+        std::iter::repeat_with(|| self.number()).find(|row| slice_of(*row).0 == slice).unwrap_or_default()
     }
 
     pub fn number(&self) -> u64 {
@@ -230,10 +226,10 @@ impl Clients {
             sleep(self.random.up_to(PAUSE)).await;
             let name = if self.random.percent(QUIET_PERCENT) { QUIET_TABLE } else { TABLE };
             let Some(table) = self.gateway().table(name) else { continue };
-            let partition = 1 + self.random.below(self.partitions as usize) as u32;
+            let partition = self.random_slice().0;
             let chunks = if self.random.percent(15) { PARTS_PER_LARGE_REQUEST } else { 1 };
             let write = |_| {
-                let rows = (0..=self.random.below(3)).map(|_| self.number()).collect();
+                let rows = (0..=self.random.below(3)).map(|_| self.row_in(partition)).collect();
                 Write { table: table.clone(), partition, key: self.number(), rows }
             };
             let writes: Vec<Write> = (0..chunks).map(write).collect();
@@ -263,7 +259,7 @@ impl Clients {
             self.check
                 .fail(format!("2: key {key} of partition {partition} at {index} is answered by {answer:?} again"));
         }
-        let other = Write { rows: vec![self.number()], ..write };
+        let other = Write { rows: vec![self.row_in(write.partition)], ..write };
         let answer = self.send(&other, usize::MAX).await;
         if !matches!(answer, WriteResult::KeyReused | WriteResult::Dropped) {
             self.check.fail(format!("2: key {} is accepted for other rows: {answer:?}", other.key));
@@ -281,8 +277,12 @@ impl Clients {
             let gateway = self.gateway();
             // The gateway may know columns that were added since. The rows stay the same.
             let Some(table) = gateway.newest_version(&write.table) else { break WriteResult::Dropped };
-            match gateway.append(to, write.part(&table)).await {
-                Some(part_outcome::Outcome::Written(written)) => break WriteResult::Written(written.log_index),
+            let part = gateway.routed(write.part(&table));
+            match gateway.append(to, part.clone()).await {
+                Some(part_outcome::Outcome::Written(written)) => {
+                    self.check.logged(PartitionId(part.partition), written.log_index);
+                    break WriteResult::Written(written.log_index);
+                }
                 Some(part_outcome::Outcome::NotLeader(hint)) => {
                     to = leader(&hint, to).unwrap_or_else(|| gateway.random_store());
                 }
@@ -314,15 +314,16 @@ impl Clients {
                 (first, second) = (second, first);
             }
             let (mut left, of_second) = (self.begin_read(&first), self.begin_read(&second));
+            let map = gateway.map();
             for _ in 0..MAX_READ_ATTEMPTS {
                 let store = gateway.random_store();
-                let bounds = self.read(gateway, store, &first, &mut left).await;
+                let bounds = self.read(gateway, map, store, &first, &mut left).await;
                 if !bounds.is_empty()
                     && self.random.percent(CONTINUED_PERCENT)
                     && let Some(QueryResult::Rows(found)) =
-                        self.query(gateway, store, request([&second], bounds, Consistency::Continued)).await
+                        self.query(gateway, store, request(map, [&second], bounds, Consistency::Continued)).await
                 {
-                    self.end_read(store, &second, &mut of_second.clone(), found);
+                    self.end_read(map, store, &second, &mut of_second.clone(), found);
                 }
                 if left.is_empty() {
                     break;
@@ -331,18 +332,27 @@ impl Clients {
         }
     }
 
-    /// How many rows of each partition a read has to see.
+    /// How many rows of each slice a read has to see.
     fn begin_read(&self, table: &Table) -> BTreeMap<u32, usize> {
-        (1..=self.partitions)
-            .map(|partition| (partition, self.check.begin_read(table.id, PartitionId(partition))))
-            .collect()
+        SLICES.partitions().map(|slice| (slice.0, self.check.begin_read(table.id, slice))).collect()
     }
 
     /// Checks the rows of some partitions, and removes these from `left`.
-    fn end_read(&self, store: StoreId, table: &Table, left: &mut BTreeMap<u32, usize>, found: Answer) {
-        for PartitionBound { partition, .. } in found.bounds {
+    fn end_read(
+        &self,
+        map: Partitioning,
+        store: StoreId,
+        table: &Table,
+        left: &mut BTreeMap<u32, usize>,
+        found: Answer,
+    ) {
+        if found.rows.iter().any(|row| map.ancestor(slice_of(row.value)) != row.partition) {
+            self.check.fail(format!("4: {store} answers with rows of another partition"));
+        }
+        for PartitionId(partition) in found.bounds.iter().flat_map(|bound| slices_of(map, PartitionId(bound.partition)))
+        {
             let rows =
-                Vec::from_iter(found.rows.iter().filter(|row| row.partition.0 == partition).map(|row| row.value));
+                Vec::from_iter(found.rows.iter().map(|row| row.value).filter(|row| slice_of(*row).0 == partition));
             match left.remove(&partition) {
                 Some(begun) => self.check.end_read(store, table.id, PartitionId(partition), begun, &rows),
                 None => self.check.fail(format!("4: {store} answers for partition {partition} unasked")),
@@ -354,16 +364,21 @@ impl Clients {
     async fn read(
         &self,
         gateway: &Gateway,
+        map: Partitioning,
         store: StoreId,
         table: &Table,
         left: &mut BTreeMap<u32, usize>,
     ) -> Vec<PartitionBound> {
-        let mut asked: Vec<_> = left.keys().map(|id| PartitionBound { partition: *id, least_index: 0 }).collect();
+        let mut asked: Vec<_> = left
+            .keys()
+            .filter(|slice| map.ancestor(PartitionId(**slice)).0 == **slice)
+            .map(|id| PartitionBound { partition: *id, least_index: 0 })
+            .collect();
         while !asked.is_empty() {
-            match self.query(gateway, store, request([table], asked.clone(), self.consistency())).await {
+            match self.query(gateway, store, request(map, [table], asked.clone(), self.consistency())).await {
                 Some(QueryResult::Rows(found)) => {
                     let bounds = found.bounds.clone();
-                    self.end_read(store, table, left, found);
+                    self.end_read(map, store, table, left, found);
                     return bounds;
                 }
                 Some(QueryResult::NotHere(missing)) if asked.iter().any(|it| missing.contains(&it.partition)) => {
@@ -460,6 +475,19 @@ impl Clients {
         Ok(())
     }
 
+    /// Asks for splits, and in some runs for other replication factors.
+    async fn resize(self: Arc<Self>) {
+        self.wait_for_transactions().await;
+        let mut partitions = Some(PartitionTarget::Count(SLICES.count() - self.random.below(3) as u32));
+        let changes_replication = self.random.percent(20);
+        while !self.is_finishing() && (partitions.is_some() || changes_replication) {
+            let replication = partitions.is_none().then(|| 3 + self.random.below(2) as u32);
+            // This is refused if there are too few stores.
+            let _ = self.gateway().command(&MetaCommand::Resize { partitions: partitions.take(), replication }).await;
+            sleep(self.random.up_to(Duration::from_secs(4))).await;
+        }
+    }
+
     /// Drains a store from time to time, and then takes it back.
     async fn drain_stores(self: Arc<Self>) {
         let mut draining = None;
@@ -481,12 +509,14 @@ impl Clients {
 }
 
 fn request<'a>(
+    map: Partitioning,
     tables: impl IntoIterator<Item = &'a Table>,
     partitions: Vec<PartitionBound>,
     consistency: Consistency,
 ) -> QueryRequest {
     QueryRequest {
         tables: tables.into_iter().map(|table| serde_json::to_vec(table).unwrap_or_default().into()).collect(),
+        splits: map.splits,
         partitions,
         consistency: consistency.into(),
         timeout_ms: READ_TIMEOUT.as_millis() as u32,

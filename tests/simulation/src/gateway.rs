@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftduck_model::meta::{Meta, MetaCommand};
-use raftduck_model::{Feature, PartitionId, Stamp, StoreId, Table};
+use raftduck_model::{Feature, PartitionId, Partitioning, Stamp, StoreId, Table};
 use raftduck_replica::meta::{MetaOutcome, publish, send};
 use raftduck_replica::{Directory, Membership, MetaView};
 use raftduck_wire::proto::store::{AppendRequest, NotLeader, RowsPart, WatchRequest, part_outcome};
@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::machine::credential;
 use crate::network::Connector;
 use crate::random::Random;
+use crate::slices::SLICES;
 
 /// The longest time for which a gateway follows the catalog at one store. That store may know an older catalog than
 /// others.
@@ -85,6 +86,21 @@ impl Gateway {
 
     pub fn has(&self, feature: Feature) -> bool {
         self.meta.borrow().has(feature)
+    }
+
+    pub fn map(&self) -> Partitioning {
+        SLICES.at(self.meta.borrow().splits())
+    }
+
+    /// A slice's partition, and the version of the map.
+    pub fn route(&self, slice: u32) -> (u32, u32) {
+        (self.map().ancestor(PartitionId(slice)).0, self.map().splits)
+    }
+
+    /// Addresses a part that names a slice.
+    pub fn routed(&self, part: RowsPart) -> RowsPart {
+        let (partition, splits) = self.route(part.partition);
+        RowsPart { partition, splits: Some(splits), ..part }
     }
 
     pub fn catalog_version(&self) -> u64 {

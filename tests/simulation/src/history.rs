@@ -2,21 +2,25 @@
 //!
 //! The tables of transactions hold *coins*: rows with a unique number and an amount. The amounts always add up to 0.
 
+use crate::slices::{row_hash, slices_of};
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftduck_model::{KeyDigest, PartitionId, Stamp, TableId};
+use raftduck_model::{KeyDigest, PartitionId, Partitioning, Stamp, TableId};
 
 /// A row's value, and where it is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Coin {
     pub value: u64,
     pub table: TableId,
-    pub partition: PartitionId,
 }
 
 impl Coin {
-    pub fn new(number: u64, amount: i32, table: TableId, partition: PartitionId) -> Self {
-        Self { value: number << 32 | u64::from(amount.cast_unsigned()), table, partition }
+    pub fn new(number: u64, amount: i32, table: TableId) -> Self {
+        Self { value: number << 32 | u64::from(amount.cast_unsigned()), table }
+    }
+
+    pub fn partition(self, map: Partitioning) -> PartitionId {
+        map.of_hash(row_hash(self.value))
     }
 
     pub fn amount(self) -> i32 {
@@ -39,6 +43,7 @@ pub struct Read {
     /// None for a stale read.
     pub stamp: Option<Stamp>,
     pub tables: Vec<TableId>,
+    pub map: Partitioning,
     /// Each with the last entry that was read.
     pub partitions: BTreeMap<PartitionId, u64>,
     /// It has to see so many of the acknowledged commits.
@@ -141,7 +146,11 @@ impl History {
             let dirty = read.coins.iter().find(|coin| !lives.contains_key(coin));
             return dirty.map_or(Ok(()), |coin| Err(format!("4: a stale read has {coin:?}, which never committed")));
         };
-        for (&partition, index) in &read.partitions {
+        for (partition, index) in read
+            .partitions
+            .iter()
+            .flat_map(|(id, index)| slices_of(read.map, *id).into_iter().map(move |slice| (slice, index)))
+        {
             let mut later = self.entries.range((partition, index + 1)..=(partition, u64::MAX));
             if let Some(((_, index), low)) = later.next().filter(|(_, next)| **next <= stamp) {
                 return Err(format!(
@@ -149,7 +158,8 @@ impl History {
                 ));
             }
         }
-        let is_read = |coin: &Coin| read.tables.contains(&coin.table) && read.partitions.contains_key(&coin.partition);
+        let is_read =
+            |coin: &Coin| read.tables.contains(&coin.table) && read.partitions.contains_key(&coin.partition(read.map));
         let newest = stamp.max(Stamp::FIRST.previous());
         for txn in self.acknowledged.iter().take(read.acknowledged).filter(|txn| self.commits[txn] > newest) {
             let Writes { inserted, deleted } = &self.writes[txn];

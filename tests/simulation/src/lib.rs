@@ -19,6 +19,7 @@ mod records;
 mod rows;
 mod run;
 mod service;
+mod slices;
 
 pub use bug::InjectedBug;
 pub use check::EventCounts;

@@ -27,6 +27,7 @@ use self::state::Entry;
 use crate::bug::InjectedBug;
 use crate::check::Checker;
 use crate::random::Random;
+use crate::slices::SLICES;
 
 /// The rows of all partitions of one store. Clones share them.
 #[derive(Clone)]
@@ -124,6 +125,16 @@ impl MemoryRows {
         }
         if let Some(last) = state.last {
             self.check.state(self.store, partition, last, state.digest(with_keys));
+        }
+        for (child, state) in std::mem::take(&mut state.children) {
+            if partitions.current.insert(child, state).is_some() {
+                self.check.fail(format!("3: {} creates partition {child} twice", self.store));
+            }
+        }
+        for split in partitions.current.keys().flat_map(|held| SLICES.ancestry(*held)) {
+            if partitions.current.get(&split.parent).is_some_and(|parent| parent.generation() < split.number) {
+                self.check.fail(format!("3: {} has partition {} from both sides of a cut", self.store, split.parent));
+            }
         }
         Ok(changed)
     }

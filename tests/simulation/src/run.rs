@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow};
 use raftduck_model::meta::{LEVEL, Meta, PartitionState, Replica};
 use raftduck_model::placement::{StoreObservations, plan};
 use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId};
-use raftduck_replica::Member;
+use raftduck_replica::{Member, RowStore};
 use raftduck_txn::HomeRecord;
 use tempfile::TempDir;
 use turmoil::Sim;
@@ -23,10 +23,9 @@ use crate::gateway::COIN_TABLES;
 use crate::machine::Machine;
 use crate::random::Random;
 use crate::rows::Partition;
+use crate::slices::{SLICES, slices_of};
 use crate::{clock, process};
 
-/// The number of partitions, each of which is a Raft group.
-const PARTITIONS: u32 = 3;
 /// The number of stores that create the cluster, and of replicas of each partition.
 const INITIAL_STORES: usize = 3;
 /// The time limit for creating the cluster.
@@ -107,7 +106,7 @@ fn simulate(Settings { seed, bug }: Settings, folder: &TempDir) -> anyhow::Resul
         });
         sim.crash(name.as_str());
     }
-    let clients = Arc::new(Clients::new(seed, &membership, PARTITIONS, check.clone(), bug));
+    let clients = Arc::new(Clients::new(seed, &membership, check.clone(), bug));
     let running = clients.clone();
     sim.host("clients", move || {
         let (clients, membership) = (running.clone(), membership.clone());
@@ -145,6 +144,7 @@ impl Simulation<'_> {
             faults.step(&mut self.sim);
             self.step()?;
         }
+        self.check.split_under_faults(self.meta().splits());
         faults.heal(&mut self.sim);
         clients.finishing.store(true, Ordering::Relaxed);
         self.check.fault("healed", &[]);
@@ -241,7 +241,7 @@ impl Simulation<'_> {
     fn is_created(&self) -> bool {
         let meta = self.meta();
         let created = meta.partitions.iter().all(|partition| partition.state == PartitionState::Created);
-        meta.partitions.len() == PARTITIONS as usize && created && meta.table(COIN_TABLES[1]).is_some()
+        created && meta.table(COIN_TABLES[1]).is_some()
     }
 
     fn running(&self) -> impl Iterator<Item = &Arc<Machine>> {
@@ -284,7 +284,7 @@ impl Simulation<'_> {
         let members: BTreeMap<StoreId, Arc<Member>> =
             self.machines.iter().filter_map(|machine| Some((machine.store, machine.member()?))).collect();
         let reachable: BTreeSet<StoreId> = members.keys().copied().collect();
-        let mut unfinished_work = Vec::new();
+        let mut unfinished_work = meta.resize_progress(&[]);
         if meta.stores.len() < self.machines.len() {
             unfinished_work.push(format!("{} of {} stores have registered", meta.stores.len(), self.machines.len()));
         }
@@ -307,6 +307,10 @@ impl Simulation<'_> {
                 unfinished_work.push(format!("group {group} is applied up to {far:?}"));
             }
             if let Some(partition) = group.partition() {
+                let orphans =
+                    self.running().filter(|it| it.rows.has(partition) && meta.replica_on(group, it.store).is_none());
+                unfinished_work
+                    .extend(orphans.map(|it| format!("{} still has rows of partition {partition}", it.store)));
                 let named =
                     self.running().flat_map(|machine| machine.rows.read_partition(partition, |state| state.tables()));
                 named.filter(|table| !meta.tables.contains_key(table)).for_each(|table| {
@@ -332,7 +336,11 @@ impl Simulation<'_> {
                 let Some(machine) = self.running().find(|machine| machine.store == replica.store) else { continue };
                 let rows = machine.rows.read_partition(partition.id, |state| state.rows.clone());
                 for table in meta.tables.keys() {
-                    let (expected, held) = (self.check.expected_rows(*table, partition.id), rows.get(table));
+                    let slices = slices_of(SLICES.at(meta.splits()), partition.id).into_iter();
+                    let (expected, held) = (
+                        Vec::from_iter(slices.flat_map(|slice| self.check.expected_rows(*table, slice))),
+                        rows.get(table),
+                    );
                     let lost = expected.iter().filter(|row| held.is_none_or(|held| !held.contains_key(row))).count();
                     if lost > 0 {
                         let (store, id, of) = (replica.store, partition.id, expected.len());

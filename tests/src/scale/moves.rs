@@ -120,6 +120,7 @@ mod tests {
 
     fn cluster(stores: &[&str], partitions: Vec<PartitionStatus>) -> ClusterAnswer {
         ClusterAnswer {
+            resizing: Vec::new(),
             archive: None,
             file_errors: Default::default(),
             cluster: None,

@@ -306,3 +306,27 @@ async fn a_backup_of_the_first_format_is_restored_and_read_by_plain_duckdb() -> 
     assert_eq!(json!(client.query(&SqlRequest::new(sql)).await?.rows), json!([["b", "2", "mail", "digest"]]));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_archive_goes_on_after_splits_without_copying_rows_again() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (cluster, client) = start_archiving(1, folder.path(), &[OFTEN]).await?;
+    execute(
+        &client,
+        "CREATE TABLE t (id BIGINT PRIMARY KEY, n BIGINT); INSERT INTO t SELECT range, 0 FROM range(5000)",
+    )
+    .await?;
+    for key in 0..40 {
+        client.put(&key.to_string(), "old", KeyIs::Anything).await?;
+    }
+    let (_, before) = check(&client, folder.path()).await?;
+    cluster.resize(&["--partitions=6"]).await?;
+    execute(&client, "UPDATE t SET n = 1 WHERE id % 7 = 0").await?;
+    for key in 0..20 {
+        client.delete(&key.to_string(), KeyIs::Anything).await?;
+    }
+    let (_, after) = check(&client, folder.path()).await?;
+    let table = *before.catalog.tables.keys().next().context("no table")?;
+    assert_eq!(before.segments(table)[0].files, after.segments(table)[0].files);
+    Ok(())
+}

@@ -6,6 +6,7 @@ mod idle;
 mod isolation;
 mod locks;
 mod messages;
+mod splits;
 mod transactions;
 
 use std::pin::pin;

@@ -3,7 +3,7 @@
 use arrow::array::{Int64Array, RecordBatch};
 use arrow::error::ArrowError;
 use futures::TryStreamExt;
-use raftduck_model::{PartitionId, Slot};
+use raftduck_model::{PartitionId, Partitioning, Slot};
 
 use crate::error::Error;
 use crate::manifest::{PendingWrites, Positions, Segment};
@@ -64,9 +64,14 @@ impl Queries {
     }
 
     /// Bitmaps of the rows that meet a condition, in words of 64 rows.
-    pub(super) fn bitmaps(condition: &str) -> String {
+    pub(super) fn bitmaps(condition: &str, map: Option<Partitioning>, splits: u32) -> String {
+        // The partition that each row had when the segment was written.
+        let part = map.filter(|map| map.splits > splits).map_or("_part".to_owned(), |map| {
+            let ancestors = (1..map.nth(map.count()).0).map(|id| map.at(splits).ancestor(PartitionId(id)).0.into());
+            format!("({})[_part]::UINTEGER", list(ancestors))
+        });
         format!(
-            "SELECT _part, _idx, (_ord // 64)::UINTEGER AS _word, bit_or(1::UBIGINT << (_ord % 64)) AS _bits
+            "SELECT {part} AS _part, _idx, (_ord // 64)::UINTEGER AS _word, bit_or(1::UBIGINT << (_ord % 64)) AS _bits
              FROM ids WHERE {condition} GROUP BY ALL ORDER BY ALL"
         )
     }

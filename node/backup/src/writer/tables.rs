@@ -156,19 +156,20 @@ impl<'a> TableCopier<'a> {
                 *segment = self.segment(table, &after, segment.upto.clone(), extent).await?;
             } else {
                 let condition = queries.is_between(&after, &segment.upto, extent);
-                segment.live = self.bitmaps(table, &condition, extent.rows).await?;
+                segment.live = self.bitmaps(table, &condition, segment.splits, extent.rows).await?;
                 segment.rows = extent.rows;
             }
         }
         Ok(())
     }
 
-    async fn bitmaps(&mut self, table: &Table, condition: &str, rows: u64) -> Result<Vec<File>, Error> {
-        let mut bits = 0;
-        let bitmaps = self.snapshot.source.query_ids(table, Queries::bitmaps(condition)).inspect_ok(|batch| {
-            let words = column::<UInt64Array>(batch, "_bits").into_iter().flat_map(|words| words.values());
-            bits += words.map(|word| u64::from(word.count_ones())).sum::<u64>();
-        });
+    async fn bitmaps(&mut self, table: &Table, condition: &str, splits: u32, rows: u64) -> Result<Vec<File>, Error> {
+        let (mut bits, map) = (0, self.snapshot.meta.partitioning());
+        let bitmaps =
+            self.snapshot.source.query_ids(table, Queries::bitmaps(condition, map, splits)).inspect_ok(|batch| {
+                let words = column::<UInt64Array>(batch, "_bits").into_iter().flat_map(|words| words.values());
+                bits += words.map(|word| u64::from(word.count_ones())).sum::<u64>();
+            });
         let files = self.uploads.write(&format!("t{}-live", table.id), to_parquet(Box::pin(bitmaps))).await?;
         expect_rows(bits, rows).map(|()| files)
     }
@@ -214,7 +215,14 @@ impl<'a> TableCopier<'a> {
         let files = self.uploads.write(&format!("t{}", table.id), self.snapshot.source.rows(table, condition)).await?;
         expect_rows(row_count(&files), extent.rows)?;
         self.uploads.progress.rows.fetch_add(extent.rows, Relaxed);
-        Ok(Segment { version: table.version, upto, rows: extent.rows, files, live: Vec::new() })
+        Ok(Segment {
+            version: table.version,
+            upto,
+            splits: self.snapshot.meta.splits(),
+            rows: extent.rows,
+            files,
+            live: Vec::new(),
+        })
     }
 }
 

@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
+use raftduck_model::meta::PartitionTarget;
 use raftduck_terminal::encode_ipc;
+use raftduck_wire::admin::Order;
 use raftduck_wire::client::{Rows, RowsOptions};
-use raftduck_wire::http::{ClusterAnswer, OperationKind, OperationRequest, SqlRequest, media};
+use raftduck_wire::http::{ClusterAnswer, OperationKind, OperationRequest, ResizeRequest, SqlRequest, media};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
@@ -20,7 +22,7 @@ const LOADERS: usize = 3;
 /// The number of different batches, which the loaders send again and again.
 const BODIES: u64 = 16;
 const HEAVY_QUERIES: usize = 4;
-const COPY_TIMEOUT: Duration = Duration::from_secs(600);
+const RESIZE_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy)]
@@ -34,11 +36,21 @@ pub(super) enum Work {
     Delete,
     /// A further worker gets its share of the replicas.
     Copy,
+    /// Each partition splits in two.
+    Split,
 }
 
 impl Work {
-    pub(super) const HEAVY: [Self; 7] =
-        [Self::Load, Self::Compaction, Self::HeavyQueries, Self::Backup, Self::Update, Self::Delete, Self::Copy];
+    pub(super) const HEAVY: [Self; 8] = [
+        Self::Load,
+        Self::Compaction,
+        Self::HeavyQueries,
+        Self::Backup,
+        Self::Update,
+        Self::Delete,
+        Self::Copy,
+        Self::Split,
+    ];
 
     /// Returns what was done. Work that has no end of its own stops after `time`.
     pub(super) async fn run(self, bench: &Bench<'_>, target: &Target, time: Duration) -> anyhow::Result<String> {
@@ -71,8 +83,11 @@ impl Work {
             }
             Self::Update => change("an UPDATE", format!("UPDATE {TABLE} SET c3 = c3 + 1 WHERE c1 % 10 = 0")).await?,
             Self::Delete => change("a DELETE", format!("DELETE FROM {TABLE} WHERE c1 % 2 = 0")).await?,
+            Self::Split => {
+                timeout(RESIZE_TIMEOUT, split(bench, target)).await.context("the splits have not ended")??
+            }
             Self::Copy => {
-                let copied = timeout(COPY_TIMEOUT, wait_for_copies(bench, target)).await;
+                let copied = timeout(RESIZE_TIMEOUT, wait_for_copies(bench, target)).await;
                 format!("beside the copy of {} replicas", copied.context("the new worker has not got its share")??)
             }
         };
@@ -123,6 +138,20 @@ async fn wait_for_copies(bench: &Bench<'_>, target: &Target) -> anyhow::Result<u
         let filled = stores.iter().filter(|store| store.groups as usize >= share).count();
         if filled == workers && partitions.iter().all(|partition| partition.change.is_none()) {
             return Ok(share);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn split(bench: &Bench<'_>, target: &Target) -> anyhow::Result<String> {
+    let ClusterAnswer { stores, partitions, .. } = bench.client.cluster().await?;
+    let (worker, before) = (&stores.first().context("no worker")?.address, partitions.len());
+    let partitions = Some(PartitionTarget::Count(u32::try_from(2 * before)?));
+    target.admin.order(worker, &Order::Resize(ResizeRequest { partitions, replication: None })).await?;
+    loop {
+        let ClusterAnswer { partitions, resizing, .. } = bench.client.cluster().await?;
+        if partitions.len() > before && resizing.is_empty() {
+            return Ok(format!("beside the split of {before} partitions"));
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -125,7 +125,7 @@ pub async fn newest_view(control: &Control, deadline: Instant) -> Result<Arc<Clu
     let deadline = deadline.min(began + FRESH_TIMEOUT);
     // A gateway that has just started will receive the view in a moment.
     let mut view = control.watch();
-    let Ok(Ok(_)) = timeout_at(deadline, view.wait_for(|view| view.meta.partition_count().is_some())).await else {
+    let Ok(Ok(_)) = timeout_at(deadline, view.wait_for(|view| view.meta.bucket_count().is_some())).await else {
         return Err(CatalogUnavailable::NoCluster);
     };
     let version = control.version_rounds.version(async {

@@ -2,7 +2,6 @@
 //! reads.
 
 use std::collections::BTreeSet;
-use std::num::NonZeroU32;
 use std::time::Duration;
 
 use base64::Engine;
@@ -11,7 +10,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use raftduck_model::hash::{body_digest, key_digest};
 use raftduck_model::kv::{self, Change, Compare, SYSTEM_PREFIX, Transaction};
-use raftduck_model::{BodyDigest, Feature, KeyDigest, PartitionId, TableId, limits};
+use raftduck_model::{BodyDigest, Feature, KeyDigest, PartitionId, Partitioning, TableId, limits};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{Consistency, KeyInfo};
 use raftduck_wire::multiplex::{Answer, Call};
@@ -107,11 +106,11 @@ pub async fn transact(
     let has_lease = wanted.leases().next().is_some();
     let (what, level) =
         if has_lease { ("leases", Feature::Leases.level()) } else { ("keys", Feature::KeyValues.level()) };
-    let partitions = partitions(control, what, level)?;
-    let Some(first) = wanted.places().pop_first() else {
+    require(control, what, level)?;
+    let Some(first) = wanted.places().pop_first().map(str::to_owned) else {
         return Err(Problem::new(Code::BadRequest, "a transaction has conditions or changes"));
     };
-    let partition = kv::partition_of(first, partitions);
+
     let KeyTransaction { compare, then, otherwise, derived_from } = wanted;
     let mut transaction = Transaction { request: KeyDigest(0), body: BodyDigest(0), compare, then, otherwise };
     if transaction.bytes() > limits::TRANSACTION_BYTES {
@@ -128,7 +127,9 @@ pub async fn transact(
     // If the outcome is unknown, the client learns the generated key.
     let name = key.map_or_else(|| format!("raftduck-{}", Uuid::new_v4().simple()), str::to_owned);
     transaction.request = key_digest(TableId::OF_KEYS, &name);
-    control.router.transact(partition, &transaction, deadline).await.map_err(|error| commit_unknown(error, name))
+    let (router, first, transaction) = (&control.router, &first, &transaction);
+    let send = |map| async move { router.by(map).transact(map.of_name(first), transaction, deadline).await };
+    router.across_splits(deadline, send).await.map_err(|error| commit_unknown(error, name))
 }
 
 /// The error of a transaction that is not known to be committed. It was sent under `key`.
@@ -141,17 +142,17 @@ fn commit_unknown(error: AppendError, key: String) -> Problem {
     problem.detail("no majority of the replicas responded in time: the change may have been made").hint(hint)
 }
 
-/// The number of partitions. Fails if the cluster's level is too low for the feature `what`.
-pub fn partitions(control: &Control, what: &str, level: u32) -> Result<NonZeroU32, Problem> {
+/// Fails if there is no cluster yet, or if its level is too low for the feature `what`.
+pub fn require(control: &Control, what: &str, level: u32) -> Result<(), Problem> {
     let meta = control.view().meta.clone();
-    let partitions = meta.partition_count().ok_or_else(Problem::not_ready)?;
+    meta.bucket_count().ok_or_else(Problem::not_ready)?;
     if meta.level < level {
         let detail = format!("{what} begin with the release that this cluster is being moved to");
         return Err(
             Problem::new(Code::NotReady, detail).hint("when every store runs it, `raftduck finalise` ends the upgrade")
         );
     }
-    Ok(partitions)
+    Ok(())
 }
 
 /// Reads keys for one request.
@@ -174,9 +175,15 @@ impl KeyReader<'_> {
         other: &str,
         key: Bytes,
     ) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
-        let partitions = self.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
+        self.control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
+        let stays = kv::is_gateway_state(&key);
         let wanted = KeysRequest { prefix: key, exact: true, limit: 1, ..request(self.consistency) };
-        let found = self.read(vec![kv::partition_of(other, partitions)], wanted, 1, limits::KV_VALUE_BYTES).await?;
+        let read = |map: Partitioning| {
+            let (partition, splits) =
+                if stays { (kv::bucket_of(other, map.buckets), None) } else { (map.of_name(other), Some(map.splits)) };
+            self.read(vec![partition], KeysRequest { splits, ..wanted.clone() }, 1, limits::KV_VALUE_BYTES)
+        };
+        let found = self.control.router.across_splits(self.deadline, read).await?;
         Ok((found.keys.into_iter().next(), found.staleness))
     }
 
@@ -192,17 +199,25 @@ impl KeyReader<'_> {
     /// The first `limit` keys with this prefix that come after `after`, and whether there are more. Each partition is
     /// read at one moment, but different partitions at different moments.
     pub async fn list(self, prefix: &str, after: &str, limit: u32, keys_only: bool) -> Result<KeysResponse, Problem> {
-        let count = self.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
-        let partitions = if prefix.contains('/') {
-            vec![kv::partition_of(prefix, count)]
-        } else {
-            (1..=count.get()).map(PartitionId).collect()
-        };
+        self.control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
+        self.control.router.across_splits(self.deadline, |map| self.list_by(map, prefix, after, limit, keys_only)).await
+    }
+
+    async fn list_by(
+        self,
+        map: Partitioning,
+        prefix: &str,
+        after: &str,
+        limit: u32,
+        keys_only: bool,
+    ) -> Result<KeysResponse, Problem> {
+        let partitions = if prefix.contains('/') { vec![map.of_name(prefix)] } else { map.partitions().collect() };
         let wanted = KeysRequest {
             prefix: prefix.to_owned().into(),
             after: after.to_owned().into(),
             limit,
             keys_only,
+            splits: Some(map.splits),
             ..request(self.consistency)
         };
         let share = share(limit, partitions.len());
@@ -278,8 +293,19 @@ impl KeyReader<'_> {
         prefix: &'static [u8],
         after: Bytes,
     ) -> Result<KeysResponse, Problem> {
+        self.page(partition, None, prefix, after).await
+    }
+
+    /// The same, but it fails if the partition has split since the map with so many `splits`.
+    pub async fn page(
+        self,
+        partition: PartitionId,
+        splits: Option<u32>,
+        prefix: &'static [u8],
+        after: Bytes,
+    ) -> Result<KeysResponse, Problem> {
         let prefix = Bytes::from_static(prefix);
-        let wanted = KeysRequest { prefix, after, limit: OWN_PAGE, ..request(self.consistency) };
+        let wanted = KeysRequest { prefix, after, splits, limit: OWN_PAGE, ..request(self.consistency) };
         ask(self.control, partition, wanted, self.deadline, rpc::MESSAGE_BYTES).await
     }
 }
@@ -350,7 +376,7 @@ async fn ask(
                 _ => {}
             }
         }
-        if left.is_zero() {
+        if left.is_zero() || request.splits.is_some_and(|splits| control.router.map().generation(partition) > splits) {
             break;
         }
         sleep(left.min(PAUSE)).await;

@@ -1,11 +1,14 @@
 //! Sends rows to the leaders of their partitions: splits them by key, and retries under the same keys until the outcome
 //! of each part is known or the time is up.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use raftduck_model::Partitioning;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 pub(crate) mod append;
 mod barrier;
@@ -64,6 +67,31 @@ impl Router {
     /// A router that sends all parts in this mode.
     pub fn with(&self, mode: WriteMode) -> Self {
         Self { mode, ..self.clone() }
+    }
+
+    /// The newest map. Before the bootstrap it has one partition, for which no store answers.
+    pub fn map(&self) -> Partitioning {
+        self.view.borrow().meta.partitioning().unwrap_or(NonZeroU32::MIN.into())
+    }
+
+    /// A router whose calls fail with [`PermanentFailure::Moved`] if their partitions have split since this map.
+    pub fn by(&self, map: Partitioning) -> Self {
+        self.with(WriteMode { splits: map.splits, is_indivisible: true, ..self.mode })
+    }
+
+    /// Does work that can be repeated with the newest map, and again if it fails and there has been a split.
+    pub async fn across_splits<T, E, F: Future<Output = Result<T, E>>>(
+        &self,
+        deadline: Instant,
+        work: impl Fn(Partitioning) -> F,
+    ) -> Result<T, E> {
+        loop {
+            let map = self.map();
+            match work(map).await {
+                Err(_) if self.map() != map && Instant::now() < deadline => {}
+                done => return done,
+            }
+        }
     }
 
     pub(crate) fn within(self, coordinator: Arc<Mutex<Coordinator>>) -> Self {

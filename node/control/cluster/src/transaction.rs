@@ -16,7 +16,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raftduck_model::ledger::{KeyedRequest, Owner, TxnId};
 use raftduck_model::meta::Meta;
-use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp, TableId};
+use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Partitioning, Stamp, TableId};
 use raftduck_txn::{Coordinator, Reply, Verdict};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
@@ -175,7 +175,7 @@ impl Transaction {
     /// Makes sure that its home has a record of it, by which others can tell that it is open.
     async fn register(&self, deadline: Instant) -> Result<TxnId, WriteError> {
         let register = || async {
-            let partitions = self.control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
+            let partitions = self.control.view().meta.bucket_count().ok_or(WriteError::NotReady)?;
             let txn = self.coordinator(PartitionId(rand::random_range(1..=partitions.get()))).lock().id();
             self.renew(deadline).await.map(|()| txn)
         };
@@ -228,10 +228,27 @@ impl Transaction {
             return Ok(());
         };
         self.bound.lock().clear();
+        self.control
+            .router
+            .across_splits(deadline, |map| self.undo_rows(coordinator, savepoint, map, deadline))
+            .await?;
+        Box::pin(self.roll_back_draft(savepoint.step, deadline)).await?;
+        self.failed_since.lock().take_if(|since| *since == savepoint);
+        Ok(())
+    }
+
+    async fn undo_rows(
+        &self,
+        coordinator: &Arc<Mutex<Coordinator>>,
+        savepoint: Savepoint,
+        map: Partitioning,
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
+        coordinator.lock().follow(map);
         let mut calls = coordinator.lock().roll_back_to(savepoint.rows);
         while !calls.is_empty() {
             // An undo may begin an intent, whose stamp the coordinator has to learn.
-            let router = self.control.router.clone().within(coordinator.clone());
+            let router = self.control.router.by(map).within(coordinator.clone());
             let verdicts = router.call_ledgers(calls.clone(), verdict, deadline).await;
             let mut left = Vec::new();
             for (call, verdict) in calls.into_iter().zip(verdicts) {
@@ -243,8 +260,6 @@ impl Transaction {
             }
             calls = left;
         }
-        Box::pin(self.roll_back_draft(savepoint.step, deadline)).await?;
-        self.failed_since.lock().take_if(|since| *since == savepoint);
         Ok(())
     }
 

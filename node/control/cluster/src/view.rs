@@ -13,9 +13,10 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use raftduck_model::meta::{Meta, Partition};
 use raftduck_model::{GroupId, PartitionId, ReplicaId, StoreId};
+use raftduck_wire::credential::Credential;
 use raftduck_wire::multiplex::Multiplexer;
 use raftduck_wire::proto::store::Role;
-use raftduck_wire::{credential::Credential, rpc};
+use raftduck_wire::rpc;
 
 pub(crate) use merge::Merge;
 pub(crate) use rollback::StateLost;
@@ -47,6 +48,7 @@ pub struct StoreView {
     pub connected: bool,
     /// The store's volume is too full for new rows.
     pub tight: bool,
+    pub lacks_room_to_split: bool,
     /// The stores that do not keep up with the writes of the partitions that this one leads.
     pub slow: Vec<StoreId>,
     pub groups: BTreeMap<GroupId, GroupView>,

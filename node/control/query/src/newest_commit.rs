@@ -6,6 +6,7 @@ use raftduck_model::{Stamp, Table};
 use raftduck_sql::{Columns, Plan, StatementInfo, plan};
 
 use crate::remote::{Holdings, StoreRefusal};
+use crate::request::StatementRequest;
 use crate::{Execution, StatementError};
 
 impl Execution<'_> {
@@ -13,13 +14,14 @@ impl Execution<'_> {
     pub async fn newest_commit_to(self, view: &ClusterView, table: &Table) -> Result<Stamp, StatementError> {
         let (mut holdings, mut facts) = (Holdings::of(view, table.id.0 as usize), StatementInfo::default());
         facts.tables.insert(table.id, Columns::All);
+        let work = Execution { asked: &StatementRequest { splits: view.meta.splits(), ..self.asked.clone() }, ..self };
         loop {
             let from = match plan(&facts, &view.meta, holdings.list())? {
                 Plan::Local { store, partitions, missing, .. } if missing.is_empty() => vec![(store, partitions)],
                 Plan::Ship { from, missing, .. } if missing.is_empty() => from,
                 _ => return Err(StatementError::NoQuorum("no store answers for some partitions".to_owned())),
             };
-            let stamps = from.iter().map(|(store, held)| self.newest_commit(*store, held, std::slice::from_ref(table)));
+            let stamps = from.iter().map(|(store, held)| work.newest_commit(*store, held, std::slice::from_ref(table)));
             match self.asked.in_time(try_join_all(stamps)).await? {
                 Ok(stamps) => return Ok(stamps.into_iter().map(|(stamp, _)| stamp).max().unwrap_or_default()),
                 Err(StoreRefusal::Elsewhere { store, partitions, .. }) => holdings.refuse(store, &partitions),

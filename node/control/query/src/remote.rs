@@ -180,6 +180,7 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
     let read_indexes = read_indexes.filter(|known| !known.is_empty() && query.read_bounds.is_none());
     let request = QueryRequest {
         sql: asked.zoned(query.sql),
+        splits: asked.splits,
         tables: encode_tables(query.tables)?,
         has_read_indexes: read_indexes.is_some(),
         partitions: match query.read_bounds.or(read_indexes.as_deref()) {

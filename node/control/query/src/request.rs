@@ -156,6 +156,8 @@ pub struct StatementRequest {
     pub is_generated: bool,
     /// Whether each store runs the whole query on its own partitions, even if that gives another result.
     pub is_per_store: bool,
+    /// The version of the map by which its queries name partitions. Whoever plans them sets it.
+    pub splits: u32,
 }
 
 impl StatementRequest {
@@ -196,6 +198,7 @@ impl StatementRequest {
             jsonb_names: options.jsonb_names.clone(),
             is_generated: false,
             is_per_store: false,
+            splits: 0,
         })
     }
 

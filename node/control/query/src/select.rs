@@ -89,9 +89,11 @@ impl<'a> Execution<'a> {
         }
         self.check_not_replaced(&query)?;
         // Changes from stores without a common snapshot would have gaps.
-        let linearizable = (query.has_time_travel() && asked.consistency == Consistency::Stale)
-            .then(|| Box::new(StatementRequest { consistency: Consistency::Linearizable, ..asked.clone() }));
-        let asked = linearizable.as_deref().unwrap_or(asked);
+        let consistency = if query.has_time_travel() { Consistency::Linearizable } else { asked.consistency };
+        let splits = query.catalog.splits();
+        let adapted = ((consistency, splits) != (asked.consistency, asked.splits))
+            .then(|| Box::new(StatementRequest { consistency, splits, ..asked.clone() }));
+        let asked = adapted.as_deref().unwrap_or(asked);
         let work = Execution { asked, ..self };
         let view = if Arc::ptr_eq(&view.meta, &query.catalog) {
             view

@@ -4,6 +4,7 @@
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::write_error::WriteError;
+use raftduck_model::meta::Meta;
 use raftduck_model::{Feature, PartitionId, Slot, Table};
 use raftduck_request::caller::Caller;
 use raftduck_sql::materialized::{Span, in_spans, with_row_ids};
@@ -18,6 +19,9 @@ use crate::{Execution, StatementError, StatementRequest, Statements};
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct WrittenRows {
     pub partition: PartitionId,
+    /// The version of the map at that time.
+    #[serde(default)]
+    pub splits: u32,
     /// The range of their `_idx`. Other transactions in it have other slots.
     pub first: u64,
     pub last: u64,
@@ -46,9 +50,16 @@ impl StoredRows<'_> {
     pub async fn count(self, written: &[WrittenRows]) -> Result<u64, StatementError> {
         let (first, last) = (written.iter().map(|it| it.first).min(), written.iter().map(|it| it.last).max());
         let Some((first, last)) = first.zip(last) else { return Ok(0) };
-        let mask = u64::from(Slot::MAX.0);
-        let term = |WrittenRows { partition, first, last, .. }: &WrittenRows| {
-            format!("_part = {partition} AND _idx BETWEEN {first} AND {last} AND (_idx & {mask}) = {}", first & mask)
+        // The query may run by a later map than the newest one now.
+        let (mask, map) =
+            (u64::from(Slot::MAX.0), self.control.router.map().at(self.control.view().meta.growth.wanted));
+        let term = |WrittenRows { partition, splits, first, last, .. }: &WrittenRows| {
+            let partitions =
+                Vec::from_iter(map.descendants(*partition, *splits).iter().map(ToString::to_string)).join(", ");
+            format!(
+                "_part IN ({partitions}) AND _idx BETWEEN {first} AND {last} AND (_idx & {mask}) = {}",
+                first & mask
+            )
         };
         let (rows, terms) = (with_row_ids(self.table), written.iter().map(term).collect::<Vec<_>>().join(" OR "));
         // The range lets stores skip row groups.
@@ -84,6 +95,11 @@ pub(crate) async fn numbers_per_store<const N: usize>(
     Ok(rows)
 }
 
+/// The number of positions that divide a table's rows: one for each bucket, and the replicated partition's if it is there.
+pub(crate) fn position_count(meta: &Meta, table: &Table) -> usize {
+    meta.bucket_count().map_or(0, |buckets| buckets.get() as usize) + usize::from(table.is_replicated())
+}
+
 /// The condition for the rows between which no transaction can add any more. It names hidden columns.
 pub async fn settled_rows(work: Execution<'_>, table: &Table) -> Result<String, StatementError> {
     let Execution { control, asked, .. } = work;
@@ -91,6 +107,8 @@ pub async fn settled_rows(work: Execution<'_>, table: &Table) -> Result<String, 
         return Ok("true".to_owned());
     }
     let settled = control.router.settled(table.id, asked.deadline).await;
-    let until = Vec::from_iter(settled.map_err(|error| WriteError::Unwritten(error.nothing_written()))?.into_values());
+    let mut until =
+        Vec::from_iter(settled.map_err(|error| WriteError::Unwritten(error.nothing_written()))?.into_values());
+    until.truncate(position_count(&control.view().meta, table));
     Ok(in_spans(&[Span { after: vec![0; until.len()], until: Some(until) }]))
 }

@@ -14,7 +14,7 @@ use raftduck_engine::QueryProcess;
 use raftduck_formats::Format;
 use raftduck_jobs::{ALL_JOBS_PREFIX, parse_job_change, parse_schedule};
 use raftduck_model::access::{Privileges, Securable};
-use raftduck_model::{Feature, PartitionId, Table, TableId, kv};
+use raftduck_model::{Feature, Table, TableId, kv};
 use raftduck_request::caller::Caller;
 use raftduck_rows::batch;
 use raftduck_sql::StatementInfo;
@@ -22,6 +22,7 @@ use raftduck_wire::http::{JobInfo, PartitionStatus, Schedule};
 use raftduck_wire::proto::store::KeyWithValue;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+use std::collections::VecDeque;
 use tokio::sync::Mutex;
 
 use crate::error::internal;
@@ -199,13 +200,22 @@ impl Rows<'_> {
         row: fn(KeyWithValue) -> Option<Map<String, Value>>,
     ) -> Result<(), StatementError> {
         // Listing the keys of all partitions in order would read most of them once for each partition.
-        for partition in 1..=reader.control.view().meta.partitions.len() as u32 {
-            let mut after = Some(Bytes::new());
-            while let Some(from) = after.take() {
-                let page = reader.own(PartitionId(partition), prefix, from).await;
-                let page = page.map_err(|problem| StatementError::NoQuorum(problem.body().detail.clone()))?;
-                after = page.keys.last().filter(|_| page.more).map(|last| last.key.clone());
-                self.send(page.keys.into_iter().filter_map(row)).await?;
+        let map = reader.control.router.map();
+        let mut left = VecDeque::from_iter(map.partitions().map(|partition| (partition, map.splits, Bytes::new())));
+        while let Some((partition, splits, after)) = left.pop_front() {
+            match (reader.page(partition, Some(splits), prefix, after.clone()).await, reader.control.router.map()) {
+                (Ok(page), _) => {
+                    if let Some(last) = page.keys.last().filter(|_| page.more) {
+                        left.push_front((partition, splits, last.key.clone()));
+                    }
+                    self.send(page.keys.into_iter().filter_map(row)).await?;
+                }
+                (Err(_), now) if now.generation(partition) > splits => {
+                    left.extend(
+                        now.descendants(partition, splits).into_iter().map(|half| (half, now.splits, after.clone())),
+                    );
+                }
+                (Err(problem), _) => return Err(StatementError::NoQuorum(problem.body().detail.clone())),
             }
         }
         Ok(())

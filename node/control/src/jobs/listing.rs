@@ -2,9 +2,9 @@
 
 use futures::stream::{self, StreamExt};
 use raftduck_cluster::control::Control;
-use raftduck_cluster::keys::partitions;
+use raftduck_cluster::keys::require;
 use raftduck_jobs::{Call, Reply, Request};
-use raftduck_model::{Feature, PartitionId};
+use raftduck_model::{Feature, Partitioning};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::QueueInfo;
 use tokio::time::Instant;
@@ -18,14 +18,15 @@ pub(super) const LISTED_BYTES: usize = 4 << 20;
 
 /// The state of all queues, by name. Each partition is read at a different time.
 pub(crate) async fn queues(control: &Control, deadline: Instant) -> Result<Vec<QueueInfo>, Problem> {
-    let count = partitions(control, "queues", Feature::KeyValues.level())?.get();
-    let usual = |most: Option<usize>| gather(control, count, most.unwrap_or(LISTED_BYTES), deadline);
+    require(control, "queues", Feature::KeyValues.level())?;
+    let gather = |most| control.router.across_splits(deadline, move |map| gather(control, map, most, deadline));
+    let usual = |most: Option<usize>| gather(most.unwrap_or(LISTED_BYTES));
     let mut queues = match control.answers.read(COPIES * LISTED_BYTES, usual).await {
         Err(problem) if problem.code() == Code::TooLarge => {
             // The list's size is unknown, so only one such list is read at a time.
             let _all = control.answers.reserve_for_read(usize::MAX).await?;
             let most = control.answers.most_for_reads() / COPIES;
-            gather(control, count, most, deadline).await.map_err(|problem| match problem.code() {
+            gather(most).await.map_err(|problem| match problem.code() {
                 Code::TooLarge => {
                     Problem::new(Code::TooLarge, "the queues and schedules are too many for one response")
                         .hint("GET /v1/queues/{queue} shows one of them; a gateway with more memory lists more")
@@ -39,15 +40,22 @@ pub(crate) async fn queues(control: &Control, deadline: Instant) -> Result<Vec<Q
     Ok(queues)
 }
 
-/// The queues of `count` partitions, which may answer `most` bytes in all. If they have more, this fails only after all
+/// The queues of all partitions, which may answer `most` bytes in all. If they have more, this fails only after all
 /// have answered: the caller then reserves memory, and must not do that for a partition that is down.
-async fn gather(control: &Control, count: u32, most: usize, deadline: Instant) -> Result<Vec<QueueInfo>, Problem> {
+async fn gather(
+    control: &Control,
+    map: Partitioning,
+    most: usize,
+    deadline: Instant,
+) -> Result<Vec<QueueInfo>, Problem> {
     let request = Request::new(String::new(), Call::Queues);
     // The answers that are on their way share this memory, and not all partitions: a queue with hundreds of schedules
     // takes as much as hundreds of others, and is in a single partition.
-    let at_once = AT_ONCE.min(count as usize);
+    let at_once = AT_ONCE.min(map.count() as usize);
     let each = Some(most / at_once);
-    let asked = (1..=count).map(|partition| ask(control, PartitionId(partition), &request, each, deadline));
+    let asked = map
+        .partitions()
+        .map(|partition| ask(control, move |now| (now == map).then_some(partition), &request, each, deadline));
     let mut answers = stream::iter(asked).buffer_unordered(at_once);
     let (mut queues, mut bytes, mut too_large) = (Vec::new(), 0, None);
     while let Some(answer) = answers.next().await {

@@ -1,9 +1,10 @@
 //! A client's keys. Each call checks the token's role, and that it may use the keys.
 
+use raftduck_cluster::keys;
 use raftduck_cluster::keys::changes::{KeyFilter, Kind, Watcher};
-use raftduck_cluster::keys::{self, KeyReader, KeyTransaction};
+use raftduck_cluster::keys::{KeyReader, KeyTransaction};
 use raftduck_model::access::Privileges;
-use raftduck_model::kv::{self, Expiry, KeyEvent};
+use raftduck_model::kv::{Expiry, KeyEvent};
 use raftduck_request::caller::{Role, Target};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{Consistency, TransactionAnswer};
@@ -76,9 +77,10 @@ impl Session {
         after: Option<u64>,
     ) -> Result<(Watcher, Vec<KeyEvent>), Problem> {
         let (gateway, caller) = (self.gateway(), self.bearer().caller);
-        let partitions = gateway.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
-        let watched = (kv::partition_of(name, partitions), kind);
-        Watcher::begin(&gateway.changes, &gateway.control, caller, watched, keys, after).await
+        let control = &gateway.control;
+        control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
+        let begin = |_| Watcher::begin(&gateway.changes, control, caller, (name, kind), keys.clone(), after);
+        control.router.across_splits(control.deadline(), begin).await
     }
 
     pub(super) fn key_reader(&self, consistency: Consistency) -> KeyReader<'_> {

@@ -104,11 +104,11 @@ struct SessionKey<'a> {
 impl<'a> SessionKey<'a> {
     fn new(session: &'a Session, id: Uuid) -> Result<Self, Problem> {
         let control: &Control = &session.gateway().control;
-        let partitions = control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
+        let partitions = control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
         let token = session.bearer().caller.number().unwrap_or_default().to_be_bytes();
         let of_token = [kv::SESSIONS.as_slice(), token.as_slice()].concat();
         let key = [of_token.as_slice(), id.as_bytes().as_slice()].concat().into();
-        Ok(Self { control, partition: kv::partition_of(&id.to_string(), partitions), of_token: of_token.into(), key })
+        Ok(Self { control, partition: kv::bucket_of(&id.to_string(), partitions), of_token: of_token.into(), key })
     }
 
     fn reader(&self) -> KeyReader<'a> {

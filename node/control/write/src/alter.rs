@@ -35,7 +35,7 @@ const DONE: &str = "ALTER TABLE";
 
 pub async fn run(work: Execution<'_>, head: &AlterTable) -> Result<DdlAnswer, StatementError> {
     let Execution { control, asked, .. } = work;
-    control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+    control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
     let meta = catalog::newest_view(control, asked.deadline).await?.meta.clone();
     let name = meta.resolve(ObjectKind::Table, &head.table, &work.search_path());
     work.authorize_definition(&name)?;

@@ -4,7 +4,8 @@
 //! and small inserts share one.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -14,7 +15,7 @@ use raftduck_cluster::transaction::{
     Commit, CommitKey, Conflict, GroupOutcome, Insert, PartOutcome, Savepoint, Transaction, Turn,
 };
 use raftduck_cluster::write_error::WriteError;
-use raftduck_model::{BodyDigest, PartitionId, Table};
+use raftduck_model::{BodyDigest, PartitionId, Partitioning, Table};
 use raftduck_query::Statements;
 use tokio::time::Instant;
 
@@ -42,6 +43,10 @@ pub(crate) struct Atomic<'a> {
     control: &'a Control,
     request: Request<'a>,
     pub transaction: Arc<Transaction>,
+    /// The partition that remembers the client's key, if there is one.
+    key_home: Option<PartitionId>,
+    /// The one by which the next parts are made.
+    map: Mutex<Partitioning>,
     /// Where the request's writes begin in the transaction.
     pub start: Savepoint,
     progress: Mutex<Progress>,
@@ -78,12 +83,15 @@ pub(crate) struct Done {
 impl<'a> Atomic<'a> {
     pub(crate) async fn begin(control: &'a Control, mut request: Request<'a>) -> Result<Self, WriteError> {
         request.key = request.key.filter(|_| request.within.is_none());
-        let own = || Arc::new(Transaction::new(control, request.caller, request.key.map(|_| request.spread.home)));
+        let key_home = request.key.map(|key| key::home_of(control, key)).transpose()?;
+        let own = || Arc::new(Transaction::new(control, request.caller, key_home));
         let transaction = request.within.clone().unwrap_or_else(own);
         transaction.undo_failed(request.deadline).await?;
         let (start, progress) = (transaction.savepoint(), Mutex::new(Progress::Unsent));
         Ok(Self {
             control,
+            key_home,
+            map: Mutex::new(request.spread.map),
             request,
             transaction,
             start,
@@ -94,7 +102,13 @@ impl<'a> Atomic<'a> {
     }
 
     pub(crate) fn spread(&self) -> Spread {
-        self.request.spread
+        Spread { map: *self.map.lock(), ..self.request.spread }
+    }
+
+    /// Goes on with the newest map, and returns whether that is another. No part from before may be sent afterwards.
+    pub(crate) fn follow_splits(&self) -> bool {
+        let newest = self.control.router.map();
+        std::mem::replace(&mut *self.map.lock(), newest) != newest
     }
 
     /// Whether the request is a transaction of its own.
@@ -116,11 +130,9 @@ impl<'a> Atomic<'a> {
 
     /// What an earlier request under the client's key has done.
     pub(crate) async fn earlier(&self) -> Result<Option<Done>, WriteError> {
-        if self.request.key.is_none() {
-            return Ok(None);
-        }
+        let Some(home) = self.key_home else { return Ok(None) };
         self.is_looked_up.store(true, Relaxed);
-        let (_, CommitKey { home, key, body }) = self.commit_key(self.request.spread.home);
+        let (_, CommitKey { key, body, .. }) = self.commit_key(home);
         match self.control.router.committed(home, key, self.request.deadline).await.map_err(WriteError::Unwritten)? {
             None => Ok(None),
             Some(found) if found.body == body => Ok(Some(Done { rows: found.rows.into(), is_duplicate: true })),
@@ -162,10 +174,10 @@ impl<'a> Atomic<'a> {
     }
 
     async fn send(&self, mode: WriteMode, parts: Vec<Part>, extent: Extent) -> Result<Vec<PartOutcome>, WriteError> {
-        let Request { table, key, spread, deadline, .. } = self.request;
-        let mode = WriteMode { renames: Some(table.renames), ..mode };
+        let Request { table, deadline, .. } = self.request;
+        let mode = WriteMode { renames: Some(table.renames), splits: self.spread().map.splits, ..mode };
         // The key's home has to remember the entry, and counts only its new rows.
-        let suits_key = |part: &Part| key.is_none() || part.partition == spread.home && part.gone.is_empty();
+        let suits_key = |part: &Part| self.key_home.is_none_or(|home| part.partition == home && part.gone.is_empty());
         let is_first = self.is_alone() && self.transaction.id().is_none();
         let is_whole = is_first && extent == Extent::Whole;
         let only = parts.first().filter(|part| is_whole && parts.len() == 1 && suits_key(part));
@@ -200,20 +212,27 @@ impl<'a> Atomic<'a> {
         outcomes.map(|(outcome, rows)| Ok(u64::from(rows.saturating_sub(outcome?.ignored)))).sum()
     }
 
-    /// Writes an entry that commits by itself. None if an open transaction is in its way.
+    /// Writes an entry that commits by itself. None if an open transaction or a split is in its way.
     async fn append_committing(&self, mode: WriteMode, part: Part) -> Result<Option<PartOutcome>, WriteError> {
         let (partition, Request { table, deadline, .. }) = (part.partition, &self.request);
         let (name, CommitKey { key, body, .. }) = self.commit_key(partition);
         *self.progress.lock() = Progress::InFlight(name.clone());
         let part = Part { key, digest: body, ..part };
-        let outcome = self.control.router.with(mode).append_alone(table, part, *deadline).await;
+        let outcome = self
+            .control
+            .router
+            .with(WriteMode { is_indivisible: true, ..mode })
+            .append_alone(table, part, *deadline)
+            .await;
         let (progress, outcome) = match outcome {
             Ok(written) if written.duplicate && self.request.key.is_some() => {
                 (Progress::Duplicate, Ok(Some(Ok(written))))
             }
             Ok(written) => (Progress::Committed(name), Ok(Some(Ok(written)))),
             Err(Failure::Unknown) => return Err(WriteError::CommitUnknown { key: name }),
-            Err(Failure::Final(PermanentFailure::Blocked(_))) => (Progress::Uncommitted, Ok(None)),
+            Err(Failure::Final(PermanentFailure::Blocked(_) | PermanentFailure::Moved)) => {
+                (Progress::Uncommitted, Ok(None))
+            }
             Err(failure) => match Conflict::of(partition, failure) {
                 Ok(conflict) => (Progress::Uncommitted, Ok(Some(Err(conflict)))),
                 Err(failure) => {
@@ -228,7 +247,7 @@ impl<'a> Atomic<'a> {
     /// Commits the parts together with those of other requests. None if they need a transaction of their own.
     async fn append_in_group(&self, mode: WriteMode, parts: &[Part]) -> Result<Option<Vec<PartOutcome>>, WriteError> {
         let Request { table, spread, deadline, .. } = self.request;
-        let (name, key) = self.commit_key(spread.home);
+        let (name, key) = self.commit_key(self.key_home.unwrap_or(spread.home));
         let before = std::mem::replace(&mut *self.progress.lock(), Progress::InFlight(name.clone()));
         let (progress, outcomes) = match (Insert { table, mode, parts, key, deadline })
             .commit_in_group(self.control)
@@ -276,13 +295,12 @@ impl<'a> Atomic<'a> {
     }
 
     async fn commit(&self, rows: u64) -> Result<Done, WriteError> {
-        let keyed = self.request.key.map(|_| self.request.spread.home);
-        let Some(home) = keyed.or(self.transaction.id().map(|txn| txn.home)) else {
+        let Some(home) = self.key_home.or(self.transaction.id().map(|txn| txn.home)) else {
             return Ok(Done { rows, is_duplicate: false });
         };
         let (name, key) = self.commit_key(home);
         match self.transaction.commit(key, rows, self.request.deadline).await? {
-            Commit::Duplicate if keyed.is_some() => self.duplicate().await,
+            Commit::Duplicate if self.key_home.is_some() => self.duplicate().await,
             // Only this request can have used a key that was generated for it.
             Commit::Done | Commit::Duplicate => Ok(Done { rows, is_duplicate: false }),
             Commit::Unknown => Err(WriteError::CommitUnknown { key: name }),

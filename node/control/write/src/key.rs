@@ -7,6 +7,7 @@ use raftduck_cluster::route::Spread;
 use raftduck_cluster::transaction::CommitKey;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::hash::key_digest;
+use raftduck_model::meta::Meta;
 use raftduck_model::{BodyDigest, Distribution, KeyDigest, PartitionId, Table, TableId};
 use raftduck_wire::moment::moment;
 use uuid::Uuid;
@@ -57,21 +58,30 @@ pub(crate) fn generate(home: PartitionId) -> String {
 
 /// The key of a transaction that a script begins under a client's key. It belongs to no table.
 pub fn of_script(control: &Control, key: &str, digest: BodyDigest) -> Result<CommitKey, WriteError> {
-    Ok(CommitKey {
-        home: spread(control, Some(key))?.home,
-        key: key_digest(TableId::OF_TRANSACTIONS, key),
-        body: digest,
-    })
+    Ok(CommitKey { home: home_of(control, key)?, key: key_digest(TableId::OF_TRANSACTIONS, key), body: digest })
 }
 
 /// The partitions of a request with this key.
 pub(crate) fn spread(control: &Control, key: Option<&str>) -> Result<Spread, WriteError> {
     let meta = &control.view().meta;
-    let mut spread = Spread::of(home(&name(key)), meta.partition_count().ok_or(WriteError::NotReady)?);
-    let named =
-        || Some(PartitionId(key?.strip_prefix(GENERATED_PREFIX)?.strip_prefix('p')?.split_once('-')?.0.parse().ok()?));
-    spread.home = named().filter(|home| meta.partition(*home).is_some()).unwrap_or(spread.home);
+    let mut spread = Spread::of(home(&name(key)), meta.partitioning().ok_or(WriteError::NotReady)?);
+    let named = key.and_then(|key| named_home(meta, key));
+    spread.home = named.map_or(spread.home, |home| spread.map.ancestor(home));
     Ok(spread)
+}
+
+/// The partition that remembers a client's key. It stays the same after splits, so that one log decides among all
+/// transactions with the key, whenever they began.
+pub(crate) fn home_of(control: &Control, key: &str) -> Result<PartitionId, WriteError> {
+    let meta = &control.view().meta;
+    let buckets = meta.bucket_count().ok_or(WriteError::NotReady)?;
+    Ok(named_home(meta, key).unwrap_or_else(|| Spread::of(home(&name(Some(key))), buckets).home))
+}
+
+/// The partition in a key from [`generate`]. Another gateway may have known of a split before this one.
+fn named_home(meta: &Meta, key: &str) -> Option<PartitionId> {
+    let home = PartitionId(key.strip_prefix(GENERATED_PREFIX)?.strip_prefix('p')?.split_once('-')?.0.parse().ok()?);
+    (meta.partition(home).is_some() || meta.pending_splits().any(|split| split.child == home)).then_some(home)
 }
 
 /// Whether a request's first rows go to the key's home partition, and so register a client's key.

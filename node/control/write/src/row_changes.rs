@@ -64,9 +64,10 @@ impl RowChanges {
         let (folded, changes) = compute(false, move || (self.fold(is_unique), self)).await?;
         let folded = folded?;
         let keys = take(&changes.old_keys, folded.deleted.iter().map(|number| *number as u32))?;
-        let (mut stored, partitions) = (Vec::new(), lookup::all_partitions(load.work, load.table));
+        let mut stored = Vec::new();
+        load.atomic.follow_splits();
         for keys in slices(&keys, lookup::LOOKUP_BYTES) {
-            stored.push(lookup::rows_with_keys(load.work, load.table, &changes.key, keys, &partitions).await?);
+            stored.push(lookup::rows_with_keys(load.work, load.table, &changes.key, keys).await?);
         }
         let (rows, gone) = compute(false, move || changes.merge(&folded, &stored)).await??;
         let none = RecordBatch::new_empty(arrow_schema::of_table(load.table));

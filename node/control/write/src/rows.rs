@@ -142,7 +142,12 @@ async fn write_atomically<E: From<WriteError>, F: Future<Output = SplitResult<E>
     mode: WriteMode,
     read: &impl Fn(Splitter) -> F,
 ) -> Result<(RowsAnswer, Vec<WrittenRows>), Refusal<E>> {
-    let (key, digest, deadline, spread) = (*key, *digest, *deadline, key::spread(control, *key)?);
+    let (key, digest, deadline, mut spread) = (*key, *digest, *deadline, key::spread(control, *key)?);
+    if within.as_ref().is_some_and(|transaction| transaction.is_resumed()) {
+        // A retry completes the request, and so must have the same parts after any split.
+        let map = spread.map.at(0);
+        spread = Spread { map, home: map.ancestor(spread.home) };
+    }
     let (on_conflict, created) = (mode.on_conflict, matches!(target, Target::New { .. }));
     let read = |table: &Arc<Table>| read(Splitter { table: table.clone(), spread, on_conflict, is_repeatable: false });
     let (table, chunks) = target.clone().read(control, meter, deadline, &read).await.map_err(Refusal::Rows)?;
@@ -203,9 +208,10 @@ async fn send(
         Err(error) => (Vec::new(), Err(error)),
     };
     let done = atomic.end(rows).await?;
-    if let Some(receipt) = receipt.filter(|_| !done.is_duplicate) {
+    // The outcome of a part that was divided does not say where all of its rows are.
+    if let Some(receipt) = receipt.filter(|_| !done.is_duplicate && !atomic.follow_splits()) {
         let parts = parts.iter().map(|part| (part.partition, part.rows)).zip(written).collect();
-        if let Err(error) = Box::pin(receipt.store(parts)).await {
+        if let Err(error) = Box::pin(receipt.store(parts, atomic.spread().map.splits)).await {
             tracing::debug!(%error, "a request's receipt was not stored");
         }
     }
@@ -222,7 +228,7 @@ pub async fn registering_entry(
     if legacy::is_needed(control, Some(key)) {
         return legacy::rows::registering_entry(control, table, key, deadline).await;
     }
-    let home = key::spread(control, Some(key))?.home;
+    let home = key::home_of(control, key)?;
     let found = control.router.committed(home, key::registered_as(key, table), deadline).await;
     Ok(found.map_err(WriteError::Unwritten)?.map(|found| (home, found.index)))
 }

@@ -62,7 +62,7 @@ impl Truncation {
     pub async fn record_if_empty(rows: StoredRows<'_>, known: Option<&Self>) -> Result<(), Problem> {
         let StoredRows { control, table, asked, .. } = rows;
         let meta = control.view().meta.clone();
-        let partitions = meta.partition_count().ok_or_else(Problem::not_ready)?;
+        let partitions = meta.bucket_count().ok_or_else(Problem::not_ready)?;
         let reader = KeyReader { control, consistency: Consistency::Linearizable, deadline: asked.deadline };
         // They are read first, so that the count includes all rows up to them.
         let indexes = try_join_all((1..=partitions.get()).map(|id| reader.applied_index(PartitionId(id)))).await?;
@@ -82,7 +82,7 @@ impl Truncation {
             ],
             ..Transaction::default()
         };
-        let partition = kv::partition_of(&table.id.to_string(), partitions);
+        let partition = kv::bucket_of(&table.id.to_string(), partitions);
         let written = control.router.transact(partition, &transaction, asked.deadline).await;
         written.map(drop).map_err(|error| Problem::from(&error.nothing_written()))
     }

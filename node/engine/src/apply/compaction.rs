@@ -9,6 +9,8 @@ mod progress;
 mod relocation;
 mod run;
 
+pub(super) use self::run::row_bytes;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};

@@ -63,6 +63,7 @@ impl Applier {
         };
         let Installed { keys, values, applied, rows } = installed;
         let last = applied.index();
+        self.forget_division(part);
         *state.0.keys.lock() = keys;
         state.replace_values(values);
         self.shared.partitions.count_value_bytes();

@@ -91,6 +91,14 @@ impl KeyIndex {
         self.order.front().and_then(|key| self.keys.get(key)).map(|found| found.record.index)
     }
 
+    pub(crate) fn oldest_first(&self) -> impl Iterator<Item = (KeyDigest, &RememberedKey)> {
+        let sequences = self.next - self.order.len() as u64..;
+        self.order
+            .iter()
+            .zip(sequences)
+            .filter_map(|(key, sequence)| Some((*key, self.find(*key).filter(|found| found.sequence == sequence)?)))
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.keys.len()
     }

@@ -162,6 +162,7 @@ impl Applier {
         }
         let Some((Removal { part, last, begun, .. }, finished)) = self.removals.all.remove(at) else { return };
         let rows = sweep.deleted;
+        self.forget_division(part);
         self.shared.inconsistent.lock().remove(&part);
         self.shared.stats.lock().applied_transaction(0);
         tracing::info!(%part, last, rows, took = ?begun.elapsed(), "a partition was removed");
@@ -176,7 +177,11 @@ fn delete(shared: &Shared, connection: &Connection, catalog: &Catalog, part: Par
     // Tables that the partition itself has dropped may still contain its rows.
     let (others, own): (Vec<_>, Vec<_>) = catalog.tables().partition(|table| catalog.others_know(part, *table));
     let pasts = catalog.learned.pasts.read().clone();
-    let mut sweep = Sweep::of(part, others.into_iter().flat_map(|table| Relation::all_of(table, &pasts)).collect());
+    let mut sweep = Sweep::of(
+        &shared.aliases(),
+        part,
+        others.into_iter().flat_map(|table| Relation::all_of(table, &pasts)).collect(),
+    );
     for table in own {
         schema_change::drop_physical(connection, table)?;
     }

@@ -111,7 +111,10 @@ impl Applier {
         let (mut blocks, mut spanned) = (by_key + most_listed_blocks(&gone, run_groups), 0);
         let mut deletions = self.listed_deletions(physical, &gone, &writes)?;
         for Write { entry, change, index, .. } in &writes {
-            let Some(deletion) = Deletion::of_spans(table, entry.part, &change.gone, *index) else { continue };
+            let Some(deletion) = Deletion::of_spans(&self.shared.aliases(), table, entry.part, &change.gone, *index)
+            else {
+                continue;
+            };
             let mut estimate = most_span_blocks(&change.gone, run_groups);
             // Counting takes as long as deleting, but less than tombstones.
             if self.held_by_deleting(table, estimate)?.1 {
@@ -152,11 +155,12 @@ impl Applier {
         let (table, mut deletions, mut others) = (physical.definition.id, Vec::new(), Vec::new());
         for rows in gone.chunk_by(|one, next| one.0 == next.0) {
             match self.sort_hint(physical, rows[0].0, writes) {
-                Some(hint) => deletions.extend(Deletion::of_listed(table, rows)?.map(|it| (it, Some(hint)))),
+                Some(hint) => deletions
+                    .extend(Deletion::of_listed(&self.shared.aliases(), table, rows)?.map(|it| (it, Some(hint)))),
                 None => others.extend_from_slice(rows),
             }
         }
-        deletions.extend(Deletion::of_listed(table, &others)?.map(|it| (it, None)));
+        deletions.extend(Deletion::of_listed(&self.shared.aliases(), table, &others)?.map(|it| (it, None)));
         Ok(deletions)
     }
 
@@ -180,7 +184,7 @@ impl Applier {
         SortHint::of(replacements, physical, column)
     }
 
-    fn physical_table(&self, table: TableId) -> Result<&PhysicalTable, Fault> {
+    pub(super) fn physical_table(&self, table: TableId) -> Result<&PhysicalTable, Fault> {
         let damaged = || Fault::Storage(format!("table {table} is missing from the file, which is damaged"));
         self.catalog.physical(table).ok_or_else(damaged)
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use raftduck_model::ledger::LedgerOp;
 use raftduck_model::{
-    Append, Command, CommandBody, KeyDigest, LogId, LogTime, OnConflict, PartitionId, Payload, Rewrite, Table, TableId,
-    limits,
+    Append, Command, CommandBody, KeyDigest, LogId, LogTime, OnConflict, PartitionId, Payload, Rewrite, Split, Table,
+    TableId, limits,
 };
 
 use super::{Applier, no_outcome};
@@ -34,6 +34,7 @@ enum Step {
     Shared(DecodedEntry),
     Alone(DecodedEntry),
     ChangePast(DecodedEntry),
+    Cut(DecodedEntry, Split),
     /// None drops the table.
     ChangeTable(LogTime, TableId, Option<Box<Table>>),
 }
@@ -196,6 +197,14 @@ impl Applier {
                 Step::Shared(_) => break,
                 Step::Alone(entry) => self.commit_entries(&[entry])?.pop().ok_or_else(no_outcome)?,
                 Step::ChangePast(entry) => self.apply_to_past(entry)?,
+                Step::Cut(entry, split) => match self.cut(entry, split) {
+                    Err(Fault::Statement(reason)) => {
+                        self.shared.failed_entries.block(part, id, reason);
+                        queue.clear();
+                        break;
+                    }
+                    outcome => outcome?,
+                },
                 Step::ChangeTable(time, table, definition) => {
                     self.change_table(part, id, time, table, definition.as_deref())?
                 }
@@ -228,6 +237,7 @@ impl Applier {
         let action = match body {
             CommandBody::Empty if self.may_change_past(&entry) => return Step::ChangePast(entry),
             CommandBody::Empty => Action::Nothing,
+            CommandBody::Cut(split) => return Step::Cut(entry, split),
             CommandBody::Append(append) => decode::append(&self.catalog, part, append),
             CommandBody::Transaction(transaction) => Action::Transaction(transaction),
             CommandBody::Maintenance(transaction) => Action::Maintenance(transaction),

@@ -15,7 +15,8 @@ use raftduck_model::{PartitionId, Stamp, TableId};
 use raftduck_txn::Span;
 
 use super::Applier;
-use crate::apply::{padding, write};
+use crate::apply::aliases::Aliases;
+use crate::apply::write;
 use crate::fault::Fault;
 use crate::query::snapshot::is_in;
 use crate::relation::Relation;
@@ -59,8 +60,8 @@ pub(crate) struct Sweep {
 
 impl Sweep {
     /// All rows of the partition in these tables, including their padding rows.
-    pub(crate) fn of(part: PartitionId, tables: Vec<Relation>) -> Self {
-        Self::new(rows_of(part), tables)
+    pub(crate) fn of(aliases: &Aliases, part: PartitionId, tables: Vec<Relation>) -> Self {
+        Self::new(aliases.rows_of(part), tables)
     }
 
     fn new(rows: String, tables: Vec<Relation>) -> Self {
@@ -68,14 +69,14 @@ impl Sweep {
     }
 
     /// Those of a past table that were deleted up to a stamp.
-    pub(crate) fn of_past(part: PartitionId, table: TableId, stamp: Stamp) -> Self {
-        let all = Self::of(part, vec![Relation::Past(table)]);
+    pub(crate) fn of_past(aliases: &Aliases, part: PartitionId, table: TableId, stamp: Stamp) -> Self {
+        let all = Self::of(aliases, part, vec![Relation::Past(table)]);
         Self { rows: format!("{} AND _del <= {}", all.rows, stamp.last_row_index()), ..all }
     }
 
     /// Those that these writes to a table have inserted. There is at least one.
-    pub(crate) fn of_writes(table: TableId, spans: &[Span]) -> Self {
-        let each = spans.iter().map(|span| format!("{} AND {}", rows_of(span.partition), is_in("_idx", span)));
+    pub(crate) fn of_writes(aliases: &Aliases, table: TableId, spans: &[Span]) -> Self {
+        let each = spans.iter().map(|span| format!("{} AND {}", aliases.rows_of(span.partition), is_in("_idx", span)));
         // DuckDB skips row groups only by this range.
         let first = spans.iter().map(|span| span.first.row_index(span.slot)).min().unwrap_or_default();
         let last = spans.iter().map(|span| span.last.row_index(span.slot)).max().unwrap_or_default();
@@ -167,11 +168,6 @@ impl Sweep {
     }
 }
 
-/// The condition for a partition's rows and their padding.
-pub(super) fn rows_of(part: PartitionId) -> String {
-    format!("_part IN ({part}, {})", padding::partition_of(part))
-}
-
 /// The number of row groups that take a sixteenth of the memory if each needs two blocks.
 fn most_groups(shared: &Shared) -> u64 {
     (shared.options.memory_bytes / (32 * BLOCK_BYTES)).max(1)
@@ -200,7 +196,7 @@ impl Applier {
     pub(super) fn sweep_tombstones(&self) -> Result<(), Fault> {
         let tombstones = *self.shared.tombstones.lock();
         let Some((part, table)) = tombstones else { return Ok(()) };
-        let all = Sweep::of(part, vec![Relation::Live(table)]);
+        let all = Sweep::of(&self.shared.aliases(), part, vec![Relation::Live(table)]);
         let swept = self.sweep(Sweep { rows: format!("{} AND {HAS_TOMBSTONE}", all.rows), ..all })?;
         self.write(|connection, _, _| Ok(connection.execute_batch("DELETE FROM store.main.gone")?))?;
         *self.shared.tombstones.lock() = None;

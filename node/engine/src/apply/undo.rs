@@ -8,7 +8,8 @@ use raftduck_model::ledger::TxnId;
 use raftduck_model::{PartitionId, Stamp, TableId};
 use raftduck_txn::{Effect, Span};
 
-use super::sweep::{Sweep, rows_of};
+use super::aliases::Aliases;
+use super::sweep::Sweep;
 use super::{Applier, no_outcome};
 use crate::apply::plan::DecodedEntry;
 use crate::apply::reply::ApplyOutcome;
@@ -42,7 +43,7 @@ impl Applier {
             let with_past = spans
                 .iter()
                 .filter(|span| catalog.physical(span.table).is_some() && catalog.learned.has_past(span.table));
-            let restored = with_past.map(|span| restore(connection, span));
+            let restored = with_past.map(|span| restore(connection, &shared.aliases(), span));
             let done = shared.commit(connection, || restored.sum::<Result<u64, Fault>>())?;
             journal.note(&plan);
             Ok(done)
@@ -67,7 +68,7 @@ impl Applier {
         spans.sort_unstable_by_key(|span| (span.table, span.first));
         spans.iter().try_for_each(|span| self.settle(Scope::Rows(span.table, span.partition)))?;
         for spans in spans.chunk_by(|one, next| one.table == next.table).flat_map(|spans| spans.chunks(SWEPT_SPANS)) {
-            let swept = self.sweep(Sweep::of_writes(spans[0].table, spans))?;
+            let swept = self.sweep(Sweep::of_writes(&self.shared.aliases(), spans[0].table, spans))?;
             self.note_deleted(swept.deleted);
         }
         Ok(())
@@ -76,7 +77,7 @@ impl Applier {
     /// If the process ends before all rows are gone, the next purge finds them.
     fn purge(&mut self, part: PartitionId, table: TableId, stamp: Stamp) -> Result<(), Fault> {
         if self.catalog.learned.has_past(table) {
-            let swept = self.sweep(Sweep::of_past(part, table, stamp))?;
+            let swept = self.sweep(Sweep::of_past(&self.shared.aliases(), part, table, stamp))?;
             self.note_deleted(swept.deleted);
         }
         Ok(())
@@ -91,9 +92,9 @@ impl Applier {
 }
 
 /// Puts back the rows that the writes have deleted, unless they have inserted them too. Returns the number of both.
-fn restore(connection: &Connection, span: &Span) -> Result<u64, Fault> {
+fn restore(connection: &Connection, aliases: &Aliases, span: &Span) -> Result<u64, Fault> {
     let (live, past) = (span.table.physical_name(), past::name(span.table));
-    let parts = rows_of(span.partition);
+    let parts = aliases.rows_of(span.partition);
     let (inserted, deleted) = (is_in("_idx", span), is_in("_del", span));
     let from = format!("FROM store.main.{past} WHERE {parts} AND {deleted}");
     let insert = format!("INSERT INTO store.main.{live} SELECT * EXCLUDE (_del) {from} AND NOT ({inserted})");

@@ -124,18 +124,18 @@ pub(super) fn check_current(shared: &Shared, spec: &QuerySpec) -> Result<(), Que
 /// The views that the query needs now, and the last applied entry of each partition that it reads.
 pub(super) fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeMap<PartitionId, LogIndex>) {
     let mut others = shared.partitions.indexes();
-    let applied = match &spec.partitions {
+    let applied: BTreeMap<_, _> = match &spec.partitions {
         // Not the reverse: a search for each held partition in the list takes long if there are many, and commits wait.
         Some(named) => named.iter().filter_map(|partition| others.remove_entry(partition)).collect(),
         None => std::mem::take(&mut others),
     };
-    let wanted = applied.keys().copied().collect();
+    let mut aliases = shared.aliases();
+    let [wanted, others] =
+        [&applied, &others].map(|parts| parts.keys().flat_map(|part| aliases.labels(*part)).collect());
+    aliases.0.retain(|parent, _| applied.contains_key(parent));
     // There may be rows of a partition without an applied index, while it is removed or installed in steps.
-    let shown = if shared.inconsistent.lock().is_empty() {
-        Shown::cheapest(wanted, others.into_keys().collect())
-    } else {
-        Shown::Only(wanted)
-    };
+    let shown =
+        if shared.inconsistent.lock().is_empty() { Shown::cheapest(wanted, others) } else { Shown::Only(wanted) };
     let stored = spec.tables.iter().map(|table| shared.schemas.stored_version(table.id)).collect();
     let long = spec.tables.iter().any(|table| shared.schemas.pads.are_in(table.id));
     let tombstones = *shared.tombstones.lock();
@@ -150,5 +150,5 @@ pub(super) fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeM
         changes.push(own.and_then(|own| Changes::new(table, own, shared.schemas.has_past(table.id))));
     }
     let tables = spec.tables.clone();
-    (Views { tables, stored, filters, changes, shown, long, tombstones, buffered, unapplied }, applied)
+    (Views { tables, stored, filters, changes, shown, aliases, long, tombstones, buffered, unapplied }, applied)
 }

@@ -12,6 +12,7 @@ use duckdb::Connection;
 use parking_lot::Mutex;
 use raftduck_model::{PartitionId, SchemaVersion, Table, TableId};
 
+use crate::apply::aliases::Aliases;
 use crate::arrow_scan::ArrowScan;
 use crate::fault::Fault;
 use crate::query::buffered::{self, BufferedRows};
@@ -41,6 +42,8 @@ pub(crate) struct Views {
     /// For each table of changes.
     pub changes: Vec<Option<Changes>>,
     pub shown: Shown,
+    /// Those of the partitions that are shown.
+    pub aliases: Aliases,
     /// Whether some of the tables have long rows, and so padding rows.
     pub long: bool,
     /// The partition and table whose rows have tombstones.
@@ -61,8 +64,12 @@ impl Views {
     pub(super) fn rows(&self, place: usize, buffered: &[BufferedRows]) -> Option<(SchemaVersion, String)> {
         let (table, version) = (self.tables.get(place)?.id, (*self.stored.get(place)?)?);
         let has_tombstones = self.tombstones.is_some_and(|(_, deleted_from)| deleted_from == table);
-        let stored = buffered::relation(table, buffered) + &view::visible_rows(&self.shown, has_tombstones);
-        let deleted = || format!("store.main.{}{}", past::name(table), view::visible_rows(&self.shown, false));
+        let stored = self
+            .aliases
+            .resolve(buffered::relation(table, buffered) + &view::visible_rows(&self.shown, has_tombstones));
+        let deleted = || {
+            self.aliases.resolve(format!("store.main.{}{}", past::name(table), view::visible_rows(&self.shown, false)))
+        };
         let changes = self.changes.get(place)?.as_ref();
         if let Some(changes @ Changes { after: Some(after), .. }) = changes {
             return Some((version, changes.since(*after, &stored, changes.has_past.then(deleted).as_deref())));

@@ -162,7 +162,7 @@ fn export(
     tracing::debug!(%part, "a partition is being exported");
     fs::create_dir(path).map_err(io_at(path))?;
     let folder = TemporaryFolder(Some(path.to_owned()));
-    let (Applied { last, time, membership }, (tables, versions), values, tombstones, pasts) = {
+    let (Applied { last, time, membership }, (tables, versions), values, tombstones, pasts, aliases) = {
         // Hold the journal's lock, so that no transaction is written meanwhile, and flush the journal. So the position
         // and the keys match the rows.
         let mut journal = shared.checkpoints.journal();
@@ -176,18 +176,27 @@ fn export(
         query.reads_on(connection);
         let applied = system_tables::read_applied(connection)?.remove(&part).unwrap_or_default();
         let values = shared.partitions.get(part).all_values();
-        (applied, shared.schemas.known(part), values, *shared.tombstones.lock(), shared.schemas.pasts.read().clone())
+        (
+            applied,
+            shared.schemas.known(part),
+            values,
+            *shared.tombstones.lock(),
+            shared.schemas.pasts.read().clone(),
+            shared.aliases(),
+        )
     };
     let mut manifest = Manifest { partition: part, last, time, membership, tables, versions, files: Vec::new() };
     let mut writer = Writer { connection, query, reply, path, parquet: Parquet::open()?, files: Vec::new() };
     writer.content(Content::Keys, &keys_columns(), &system_tables::select_keys(part))?;
     writer.values(&values)?;
     drop(values);
+    let labels: Vec<_> = aliases.labels(part).map(|label| format!("_part = {label}")).collect();
+    let own = format!(" WHERE {}", labels.join(" OR "));
     for table in &manifest.tables {
         let join = if tombstones == Some((part, table.id)) { view::WITHOUT_TOMBSTONE } else { "" };
-        writer.rows(Content::Rows(table.id), table, part, join)?;
+        writer.rows(Content::Rows(table.id), table, &format!("{join}{own}"))?;
         if pasts.contains(&table.id) {
-            writer.rows(Content::PastRows(table.id), table, part, "")?;
+            writer.rows(Content::PastRows(table.id), table, &own)?;
         }
     }
     manifest.files = writer.files;
@@ -251,13 +260,13 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Writes the partition's rows with the columns of their table in the manifest, all of which the file has. `join` is
-    /// empty or [`view::WITHOUT_TOMBSTONE`].
-    fn rows(&mut self, content: Content, table: &Table, part: PartitionId, join: &str) -> Result<(), ExportError> {
+    /// Writes the partition's rows with the columns of their table in the manifest, all of which the file has. `clauses`
+    /// select them.
+    fn rows(&mut self, content: Content, table: &Table, clauses: &str) -> Result<(), ExportError> {
         let Some(relation) = content.relation() else { return Ok(()) };
         let columns = row_columns(relation, table);
         let names = columns.iter().map(|column| column.name.as_str()).collect::<Vec<_>>().join(", ");
-        let select = format!("SELECT {names} FROM store.main.{}{join} WHERE _part = {part}", relation.name());
+        let select = format!("SELECT {names} FROM store.main.{}{clauses}", relation.name());
         self.content(content, &columns, &select)
     }
 

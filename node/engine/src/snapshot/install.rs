@@ -158,7 +158,7 @@ pub(crate) fn write<'a>(
                 system_tables::replace_partition(connection, part, manifest, shared.schemas.level())?;
                 let pasts = past::existing(connection)?;
                 let old = physical.keys().flat_map(|table| Relation::all_of(*table, &pasts)).collect();
-                (Progress { old: Sweep::of(part, old), files: 0 }, Some(physical))
+                (Progress { old: Sweep::of(&shared.aliases(), part, old), files: 0 }, Some(physical))
             }
         };
         let installed = progress.resume(shared, connection, snapshot, |table| match &physical {
@@ -230,6 +230,7 @@ impl Progress {
             add(file)?;
         }
         system_tables::insert_position(connection, part, manifest)?;
+        system_tables::set_alias(connection, part, None)?;
         let applied = Applied { last: manifest.last, time: manifest.time, membership: manifest.membership.clone() };
         let (all, remembered) = (BTreeMap::from([(part, applied.clone())]), shared.options.keys_per_partition);
         let keys = system_tables::read_keys(connection, Some(part), &all, remembered)?.remove(&part);

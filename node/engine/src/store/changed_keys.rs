@@ -40,7 +40,8 @@ impl ChangedKeys {
                 self.bytes += ENTRY_OVERHEAD + key.len();
             }
         }
-        if self.bytes > MIN_BYTES.max(values.bytes() / MEMORY_FRACTION) {
+        // After a cut, the keys that have moved must not look deleted: `read.sql` takes each key's last change in any partition.
+        if self.bytes > MIN_BYTES.max(values.bytes() / MEMORY_FRACTION) || changes.contains_key(kv::Lineage::KEY) {
             *self = Self::default();
         }
     }

@@ -9,6 +9,7 @@ use std::{fs, io, thread};
 use duckdb::Connection;
 use raftduck_model::{PartitionId, Stamp, TableId};
 
+use crate::apply::aliases::Aliases;
 use crate::apply::catalog::{Catalog, KnownSchemas};
 use crate::apply::keys::KeyIndex;
 use crate::apply::schema_change;
@@ -115,6 +116,7 @@ pub(crate) struct LoadedState {
     pub partitions: BTreeMap<PartitionId, Partition>,
     /// Partitions whose rows contradict their applied index, each with an explanation.
     pub unsound: BTreeMap<PartitionId, String>,
+    pub aliases: Aliases,
     pub attachment: Attachment,
     pub doublewrite: Doublewrite,
 }
@@ -189,12 +191,14 @@ fn read_file(file: &Path, options: &StoreOptions) -> Result<OpenedFile, Fault> {
     let unsound = contradictions(&connection, catalog.tables(), &applied, |part| {
         values.get(&part).map(|values| with_ledger(part, values, |ledger| ledger.stamp())).unwrap_or_default()
     })?;
+    let mut aliases = system_tables::read_aliases(&connection)?;
+    aliases.0.retain(|parent, _| applied.contains_key(parent) || unsound.contains_key(parent));
     let partitions = applied.into_iter().map(|(part, applied)| {
         let keys = keys.remove(&part).unwrap_or_else(|| KeyIndex::new(options.keys_per_partition));
         (part, Partition::new(applied, keys, values.remove(&part).unwrap_or_default()))
     });
     let learned = Arc::clone(&catalog.learned);
-    let found = LoadedState { learned, partitions: partitions.collect(), unsound, attachment, doublewrite };
+    let found = LoadedState { learned, partitions: partitions.collect(), unsound, aliases, attachment, doublewrite };
     Ok(OpenedFile { connection, catalog, stale_values, found })
 }
 
@@ -206,9 +210,10 @@ pub(crate) fn contradictions(
     applied: &BTreeMap<PartitionId, Applied>,
     stamp: impl Fn(PartitionId) -> Stamp,
 ) -> Result<BTreeMap<PartitionId, String>, Fault> {
-    let mut found = BTreeMap::new();
+    let (mut found, aliases) = (BTreeMap::new(), system_tables::read_aliases(connection)?);
     for table in tables {
-        for (part, last) in system_tables::read_last_rows(connection, table)? {
+        for (label, last) in system_tables::read_last_rows(connection, table)? {
+            let part = if applied.contains_key(&label) { label } else { aliases.owner(label) };
             let index = applied.get(&part).map(Applied::index).unwrap_or_default();
             let (written, _) = Stamp::of_row(last.0);
             let is_applied = if written < Stamp::FIRST {

@@ -9,6 +9,7 @@ use duckdb::Connection;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use raftduck_model::{LogThrottle, PartitionId, Table, TableId};
 
+use crate::apply::aliases::Aliases;
 use crate::apply::catalog::KnownSchemas;
 use crate::apply::failed_entries::FailedEntries;
 use crate::apply::waiters::Waiters;
@@ -70,6 +71,7 @@ pub(crate) struct Shared {
     /// The partition and table whose rows have tombstones. These rows count as deleted, but are still in the file. See
     /// [`crate::apply::sweep`].
     pub tombstones: Mutex<Option<(PartitionId, TableId)>>,
+    pub aliases: Mutex<Aliases>,
     pub vacuum: VacuumBacklog,
     pub buffer: WriteBuffer,
     pub sort_keys: Mutex<Arc<SortKeys>>,
@@ -97,6 +99,7 @@ impl Shared {
             uncheckpointed: AtomicU64::new(0),
             shortage: Mutex::default(),
             tombstones: Mutex::default(),
+            aliases: Mutex::new(found.aliases),
             vacuum: VacuumBacklog::default(),
             buffer: WriteBuffer::default(),
             sort_keys: Mutex::default(),
@@ -113,6 +116,10 @@ impl Shared {
         work: impl FnOnce() -> Result<T, Fault>,
     ) -> Result<(T, RwLockWriteGuard<'_, ()>), Fault> {
         write::commit_with(connection, || self.commits.write(), work)
+    }
+
+    pub(crate) fn aliases(&self) -> Aliases {
+        self.aliases.lock().clone()
     }
 
     /// The layout of a physical table by its current sort key.

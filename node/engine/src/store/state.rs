@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -78,7 +79,7 @@ impl LastChanges {
     }
 
     /// The last entry that may have changed the table's rows.
-    fn of(&self, table: TableId) -> LogIndex {
+    pub(crate) fn of(&self, table: TableId) -> LogIndex {
         self.tables.get(&table).copied().unwrap_or(self.since)
     }
 }
@@ -259,6 +260,10 @@ impl Partitions {
         }
         let new = || Partition::new(Applied::default(), KeyIndex::new(self.keys_per_partition), KeyValues::default());
         self.map.write().entry(id).or_insert_with(new).clone()
+    }
+
+    pub(crate) fn has(&self, id: PartitionId) -> bool {
+        self.map.read().get(&id).is_some_and(|partition| partition.0.applied.borrow().last.is_some())
     }
 
     pub(crate) fn count(&self) -> usize {

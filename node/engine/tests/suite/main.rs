@@ -21,6 +21,7 @@ mod removal_queries;
 mod rewrite;
 mod size;
 mod snapshots;
+mod splits;
 mod support;
 mod transactions;
 mod unapplied;

@@ -54,6 +54,12 @@ fn link_key(lease: &[u8], key: &[u8]) -> Bytes {
     [links_of(lease).as_slice(), key].concat().into()
 }
 
+/// The lease in the key of a link.
+pub(super) fn linked_from(key: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = key.strip_prefix(&LINKS)?.split_first_chunk()?;
+    rest.get(..u32::from_le_bytes(*length) as usize)
+}
+
 fn is_users(key: &[u8]) -> bool {
     key.first() != Some(&SYSTEM_PREFIX)
 }

@@ -29,6 +29,10 @@ impl Meta {
             MetaCommand::EndChange { group, change, voters } => self.end_change(group, change, &voters),
             MetaCommand::RaiseLevel { to, at } => self.raise_level(to, at),
             MetaCommand::Recover(to) => self.recover(to),
+            MetaCommand::Resize { partitions, replication } => self.resize(partitions, replication),
+            MetaCommand::WantSplits { splits } => Ok(self.want_splits(splits)),
+            MetaCommand::BeginCut { split } => Ok(self.begin_cut(split)),
+            MetaCommand::EndCut { split, index } => Ok(self.end_cut(split, index)),
             MetaCommand::PartitionCreated { partition } => {
                 let Some(entry) = self.partition_mut(partition) else {
                     return Err(MetaError::Invalid { reason: format!("there is no partition {partition}") });
@@ -117,7 +121,7 @@ impl Meta {
     pub(super) fn create_replicated_partition(&mut self) {
         let first = self.partitions.first().map(|first| first.replicas.clone()).unwrap_or_default();
         self.everywhere = Some(Partition {
-            id: PartitionId(self.partitions.len() as u32 + 1),
+            id: PartitionId(self.partitions.len() as u32 - self.splits() + 1),
             replicas: first.into_iter().map(|replica| self.new_replica(replica.store)).collect(),
             state: PartitionState::Creating,
             change: None,

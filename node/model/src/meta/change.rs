@@ -41,6 +41,9 @@ impl Meta {
         if group.partition().is_some_and(creating) {
             return Err("it was not created yet");
         }
+        if self.is_frozen(group) {
+            return Err("it is being split");
+        }
         match add {
             // The store began to drain after the plan was made. Releases of level 1 accept this change.
             Some(store) if self.has(Feature::StrictDrain) && self.draining.contains(&store) => {

@@ -47,6 +47,7 @@ impl Meta {
             change: self.change,
             partitions: self.partitions.clone(),
             everywhere: self.everywhere.clone(),
+            growth: self.growth.clone(),
             catalog: Catalog {
                 tables: tables.map(|(id, table)| (*id, table.clone())).collect(),
                 next_table: self.catalog.next_table,

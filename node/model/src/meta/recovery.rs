@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Epoch, ReplicaId, StoreId, TableId};
+use crate::ids::{Epoch, LogIndex, ReplicaId, StoreId, TableId};
 use crate::meta::{Meta, MetaError, MetaReply, PartitionState, Replica};
 use crate::stamp::Stamp;
 use crate::table::{Table, is_default};
@@ -19,7 +19,7 @@ pub struct Recovery {
     /// The meta group's only voter.
     pub meta: Replica,
     /// The only voter of each partition, ordered by partition. If there is no [`Meta::everywhere`] yet, but `tables`
-    /// has a replicated table, the last one is for that partition.
+    /// has a replicated table, that partition is among them.
     pub partitions: Vec<RecoveredPartition>,
     /// Tables that the partitions have, but the catalog does not have, or not in that version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -86,11 +86,18 @@ impl Meta {
         if to.partitions.len() > self.all_partitions().count() {
             self.create_replicated_partition();
         }
-        for (partition, recovered) in self.partitions.iter_mut().chain(&mut self.everywhere).zip(to.partitions) {
+        let (map, mut all) =
+            (self.partitioning(), Vec::from_iter(self.partitions.iter_mut().chain(&mut self.everywhere)));
+        all.sort_by_key(|partition| partition.id);
+        for (partition, recovered) in all.into_iter().zip(to.partitions) {
             partition.replicas = vec![recovered.replica];
             partition.change = None;
             if recovered.empty {
                 partition.state = PartitionState::Creating;
+                // Its new log has none of these cuts.
+                for split in map.into_iter().flat_map(|map| map.splits_of(partition.id)) {
+                    self.growth.done[split.number as usize - 1].cut = LogIndex(0);
+                }
             }
         }
         // These have lost some of their changes.

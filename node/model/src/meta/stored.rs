@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Change, Draft, Location, Meta, Partition, Replica, Requests, RestartPermit, StoreInfo};
+use super::{Change, Draft, Growth, Location, Meta, Partition, Replica, Requests, RestartPermit, StoreInfo};
 use crate::access::Access;
 use crate::catalog::{Catalog, DroppedTable, Object, Schema};
 use crate::ids::{ClusterId, Epoch, ObjectId, ReplicaId, StoreId, TableId};
@@ -58,6 +58,8 @@ struct Stored<'a> {
     drafts: Cow<'a, [Draft]>,
     #[serde(default, skip_serializing_if = "is_default")]
     access: Cow<'a, Access>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    growth: Cow<'a, Growth>,
 }
 
 impl Serialize for Meta {
@@ -88,6 +90,7 @@ impl Serialize for Meta {
             dropped: Cow::Borrowed(&self.catalog.dropped),
             recovered_stamp: self.recovered_stamp,
             drafts: Cow::Borrowed(&self.drafts),
+            growth: Cow::Borrowed(&self.growth),
             access: Cow::Borrowed(&*self.catalog.access),
         };
         stored.serialize(serializer)
@@ -117,6 +120,7 @@ impl<'de> Deserialize<'de> for Meta {
             next_replica: stored.next_replica,
             recovered_stamp: stored.recovered_stamp,
             drafts: stored.drafts.into_owned(),
+            growth: stored.growth.into_owned(),
             catalog: Catalog {
                 tables: stored.tables.into_owned(),
                 next_table: stored.next_table,

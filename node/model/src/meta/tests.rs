@@ -116,7 +116,7 @@ fn a_bootstrap_places_every_copy_on_a_store_of_its_own_with_an_id_of_its_own() {
         ids.extend([first.id, second.id]);
     }
     assert_eq!(ids, (1..=11).map(ReplicaId).collect::<Vec<_>>());
-    assert_eq!((meta.next_replica, meta.partition_count().unwrap().get()), (ReplicaId(12), 4));
+    assert_eq!((meta.next_replica, meta.bucket_count().unwrap().get()), (ReplicaId(12), 4));
     let before = meta.clone();
     assert_eq!(meta.apply(bootstrap(9)), Ok(MetaReply::Done));
     assert_eq!(meta, before);

@@ -134,7 +134,8 @@ impl<'a> Planner<'a> {
         };
         let groups = self.meta.groups().filter_map(|id| {
             let (voters, change) = self.meta.group(id)?;
-            let idle = change.is_none() && !creating(id) && self.stores.has_majority(voters);
+            let idle =
+                change.is_none() && !creating(id) && !self.meta.is_frozen(id) && self.stores.has_majority(voters);
             idle.then(|| Group { id, voters, copies: self.copies(id, voters) })
         });
         groups.collect()

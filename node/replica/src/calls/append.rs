@@ -17,7 +17,7 @@ use raftduck_wire::proto::store::{AppendRequest, AppendResponse, PartOutcome, Re
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Failure, alter, deadline_after, keys, ledger, not_leader, refuse, rows_caught_up};
+use super::{Failure, alter, answer_if_moved, deadline_after, keys, ledger, not_leader, refuse, rows_caught_up};
 use crate::admission::{Admission, permits};
 use crate::checks;
 use crate::flow_control::Permit;
@@ -158,7 +158,7 @@ async fn write(
     if gone.is_some() {
         rows_caught_up(local, deadline).await?;
     }
-    let RowsPart { if_current, alone: wants_own_entry, precedes_lock, renames, .. } = part;
+    let RowsPart { if_current, alone: wants_own_entry, precedes_lock, renames, splits, .. } = part;
     let bytes = checks::stored_bytes(&*member.rows, &part)?.max(part.data.len()) + part.gone.len();
     let ledger = PartWrite {
         writer: part.writer(),
@@ -171,6 +171,10 @@ async fn write(
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP
     // TABLE. A leadership that began after that knows of it.
     let leadership = local.leadership().ok_or_else(|| not_leader(local))?;
+    if let Some(known) = answer_if_moved(member, local, splits, part.key, part.body).transpose()? {
+        let ignored = part.rows.saturating_sub(known.rows);
+        return Ok(Written { log_index: known.index, duplicate: true, ignored, ..Written::default() });
+    }
     let standing = member.meta.borrow().table_status(table.id, table.version);
     if standing == TableStatus::Dropped {
         return Err(dropped());

@@ -3,19 +3,19 @@
 use bytes::Bytes;
 use raftduck_consensus::Role;
 use raftduck_model::kv::{Change, Expiry, SYSTEM_PREFIX, Transaction, lease_of};
-use raftduck_model::{CommandBody, Feature, GroupId, LogIndex, limits};
+use raftduck_model::{CommandBody, Feature, GroupId, LogIndex, PartitionId, limits};
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{Consistency, KeyWithValue, KeysRequest, KeysResponse, RowsPart, Staleness, Written};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-use super::{Failure, admit_keys, deadline_after, keys_caught_up, not_leader, refuse};
+use super::{Failure, MOVED, admit_keys, answer_if_moved, deadline_after, keys_caught_up, not_leader, refuse};
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::rows::{Decision, PartitionRows, Range, decided};
 use crate::space::{SMALL_BYTES, may_propose, space_for};
-use crate::{checks, read_index};
+use crate::{checks, read_index, splits};
 
 /// The most bytes of keys and values in one answer, unless the first value is larger.
 const ANSWER_BYTES: usize = 4 << 20;
@@ -50,7 +50,14 @@ pub(super) async fn transact(
         }
     }
     let admission = admit_keys(member, local, bytes, deadline).await?;
-    let proposal = local.leadership().ok_or_else(|| not_leader(local))?.propose(CommandBody::Transaction(transaction));
+    let leadership = local.leadership().ok_or_else(|| not_leader(local))?;
+    if let Some(known) =
+        answer_if_moved(member, local, part.splits, transaction.request, transaction.body).transpose()?
+    {
+        return Ok(Written { log_index: known.index, held: known.held, ..Written::default() });
+    }
+    let proposal = leadership.propose(CommandBody::Transaction(transaction));
+    drop(leadership);
     // The admission is held until the transaction is decided, even if the caller is gone.
     let decided = tokio::spawn(async move {
         let decision = decided(proposal).await;
@@ -101,8 +108,13 @@ fn takes_more(rows: &dyn PartitionRows, Change { key, value }: &Change) -> bool 
 /// If the partition is not here, or cannot catch up in time. Another replica may answer.
 pub(crate) async fn keys(member: &Member, request: KeysRequest) -> Result<KeysResponse, Status> {
     let stale = request.consistency() == Consistency::Stale;
-    let KeysRequest { partition, prefix, after, limit, exact, timeout_ms, keys_only, .. } = request;
+    let KeysRequest { partition, prefix, after, limit, exact, timeout_ms, keys_only, splits, .. } = request;
     let deadline = deadline_after(timeout_ms);
+    if let Some(splits) = splits.filter(|_| stale && !exact) {
+        // Before its cut, a replica would list the keys of another partition too.
+        let caught_up = splits::catch_up(member, [PartitionId(partition)].into_iter(), splits, deadline).await;
+        caught_up.map_err(|_| Status::unavailable("this store is behind"))?;
+    }
     let local = member.group(GroupId(partition));
     let local = local.ok_or_else(|| Status::failed_precondition("this store does not hold the partition"))?;
     let rows = local.rows.clone().ok_or_else(|| Status::invalid_argument("the meta group has no keys"))?;
@@ -140,6 +152,9 @@ pub(crate) async fn keys(member: &Member, request: KeysRequest) -> Result<KeysRe
     // Checked before and after, since the installation of a snapshot may begin or end while the keys are read.
     if !was_here || !rows.has_keys_of(least).await {
         return Err(Status::unavailable("the partition's keys are not here now"));
+    }
+    if member.has_split(&local, splits) {
+        return Err(Status::aborted(MOVED));
     }
     Ok(KeysResponse { keys, more, staleness: Some(staleness) })
 }

@@ -9,7 +9,7 @@ use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{Refused, RowsPart, Written};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Failure, keys_caught_up, not_leader, refuse};
+use super::{Failure, check_map, keys_caught_up, not_leader, refuse};
 use crate::local_replica::LocalReplica;
 use crate::lookahead::Lookahead;
 use crate::member::Member;
@@ -44,6 +44,8 @@ pub(super) async fn call(
     };
     let reply = timeout_at(deadline, Leader { member, local, rows, deadline }.answer(call)).await;
     let mut reply = reply.map_err(|_| unanswered())??;
+    // Afterwards is soon enough even for a command: only its sender knows which other partitions need it too.
+    check_map(member, local, part.splits)?;
     // The coordinator has to learn of the intent that refuses late writes, since the partition may give that up too.
     let fence = fenced.map(|writer| rows.with_ledger(|ledger| ledger.intent_of(writer)));
     if fence == Some(None) {

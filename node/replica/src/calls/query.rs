@@ -18,12 +18,12 @@ use raftduck_wire::proto::store::{
 use tokio::time::{Instant, timeout_at};
 
 use self::visible::VisibleWrites;
-use crate::Indexes;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::read_index::{self, wait_for_each};
 use crate::rows::{QueryAnswer, Statement};
 use crate::transactions::snapshot::Reader;
+use crate::{Indexes, splits};
 
 /// How long partitions may take to catch up before the caller has to ask another store.
 const CATCH_UP: Duration = Duration::from_secs(2);
@@ -41,7 +41,12 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
     let tables = request.tables.iter().map(|text| table(text)).collect::<Result<Vec<_>, _>>()?;
     let given = std::mem::take(&mut request.given).into_iter().map(|given| Ok((table(&given.table)?, given.rows)));
     let given = given.collect::<Result<_, QueryError>>()?;
+    let partitions = request.partitions.iter().map(|bound| PartitionId(bound.partition));
+    splits::catch_up(member, partitions, request.splits, deadline.min(Instant::now() + CATCH_UP))
+        .await
+        .map_err(|behind| not_ready(&behind))?;
     let groups = held(member, &request.partitions)?;
+    check_map(member, &groups, request.splits)?;
     let consistency = request.consistency();
     let has_time_travel = tables.iter().any(|table| table.time_travel.is_some());
     let mut readable = tables.clone();
@@ -82,6 +87,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         let bound = |(group, index): (&GroupId, &LogIndex)| PartitionBound { partition: group.0, least_index: index.0 };
         let answered = bounds.iter().map(bound).collect();
         let stamp = Box::pin(reader.newest_commit(bounds)).await.map_err(|groups| not_ready(&groups))?;
+        check_map(member, &groups, request.splits)?;
         let start = query_frame::Frame::Start(QueryStart { snapshot: stamp.0, answered, ..QueryStart::default() });
         let frames = stream::iter([QueryFrame { frame: Some(start) }]).boxed();
         return Ok(QueryAnswer { applied: BTreeMap::new(), without_rows: false, frames });
@@ -134,6 +140,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
             (writes, answer)
         }
     };
+    check_map(member, &groups, request.splits)?;
     // Applied entries may have disappeared before the rows were read. A partition that moved away has no rows and no
     // applied index in the answer, and one that came back starts again.
     let missing = statement.partitions.iter().filter(|partition| {
@@ -152,6 +159,11 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         read_indexes(member, &groups, &tables, deadline).await?;
     }
     Ok(writes.describe(answer, &statement.watched))
+}
+
+fn check_map(member: &Member, groups: &[LocalReplica], splits: u32) -> Result<(), QueryError> {
+    let Some(split) = groups.iter().find(|local| member.has_split(local, Some(splits))) else { return Ok(()) };
+    Err(failure(Code::CatalogChanged, format!("partition {} has split since the statement was planned", split.id())))
 }
 
 /// The applied index of each group. None if one of their logs has later entries, or if the caller needs later ones.

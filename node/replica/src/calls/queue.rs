@@ -7,12 +7,13 @@ use futures::future::join_all;
 use raftduck_jobs::{Call, Reply, Request};
 use raftduck_model::{Feature, GroupId, KeyDigest};
 use raftduck_wire::http::{CompleteRequest, QueueInfo, QueueSettings, Space};
+use raftduck_wire::proto::store::queue_response::Outcome;
 use raftduck_wire::proto::store::refused::Code;
-use raftduck_wire::proto::store::{QueueRequest, QueueResponse, Refused, queue_response::Outcome};
+use raftduck_wire::proto::store::{QueueRequest, QueueResponse, Refused};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Failure, admit_keys, deadline_after, keys_caught_up, not_leader, refuse};
+use super::{Failure, MOVED, admit_keys, check_map, deadline_after, keys_caught_up, not_leader, refuse};
 use crate::admission::permits;
 use crate::checks::{self, RETRY_AFTER_MS};
 use crate::local_replica::LocalReplica;
@@ -64,6 +65,7 @@ async fn answer(
         fit(&mut call.call, space, || check_room(space, &local, memory))?;
     }
     let leadership = local.leadership().ok_or_else(|| not_leader(&local))?;
+    check_map(member, &local, Some(request.splits))?;
     let waits = match &call.call {
         Call::Lease(lease) => Some(Duration::from_millis(lease.wait_ms.into())).filter(|wait| !wait.is_zero()),
         _ => None,
@@ -85,6 +87,10 @@ async fn answer(
         Err(_) => timeout_at(deadline, answer).await,
     };
     match answered {
+        // The payloads may have been read after they had moved.
+        Ok(Ok(CallOutcome::Reply(..))) if member.has_split(&local, Some(request.splits)) => {
+            Err(refuse(Code::UnknownOutcome, MOVED))
+        }
         Ok(Ok(CallOutcome::Reply(reply, room))) => Ok((reply, room)),
         Ok(Ok(CallOutcome::Retry)) => Err(not_leader(&local)),
         Ok(Ok(CallOutcome::Unknown) | Err(_)) | Err(_) => {
@@ -209,7 +215,7 @@ mod tests {
     async fn long_requests_take_no_more_memory_than_they_may() {
         let member = member().await;
         let refusal = async |bytes: usize| {
-            let request = QueueRequest { partition: 1, request: vec![b' '; bytes].into(), timeout_ms: 0 };
+            let request = QueueRequest { splits: 0, partition: 1, request: vec![b' '; bytes].into(), timeout_ms: 0 };
             match queue(&member, request).await.outcome {
                 Some(Outcome::Refused(refused)) => Some(refused.code()),
                 _ => None,

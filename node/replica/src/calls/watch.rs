@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures::Stream;
 use raftduck_consensus::Role;
 use raftduck_model::meta::Meta;
+use raftduck_model::placement::SplitReport;
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::{self, WatchRequest, WatchUpdate};
 use tokio::time::Instant;
@@ -69,7 +70,19 @@ impl Watcher {
             let tight = space != Space::Enough;
             let lost: Vec<u64> = self.member.registry.lost().iter().map(|replica| replica.0).collect();
             let slow = self.member.flow_control.slow_stores().iter().map(ToString::to_string).collect();
-            let said = WatchUpdate { groups: lasting, tight, lost, spent, slow, ..WatchUpdate::default() };
+            let SplitReport { prepared: prepared_split, lacks_room: lacks_room_to_split, oversized_at } =
+                self.member.split_report();
+            let said = WatchUpdate {
+                groups: lasting,
+                tight,
+                lost,
+                spent,
+                slow,
+                prepared_split,
+                lacks_room_to_split,
+                oversized_at,
+                ..WatchUpdate::default()
+            };
             let new_groups = self.sent_groups.as_ref() != Some(&said);
             let is_due = self.interval.is_some_and(|interval| began.elapsed() >= interval);
             if new_meta || new_groups || (is_due && self.sent_indexes != groups) {

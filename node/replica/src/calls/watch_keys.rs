@@ -13,6 +13,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
+use super::MOVED;
 use crate::admission::permits;
 use crate::local_replica::LocalReplica;
 use crate::lookahead::Lookahead;
@@ -34,6 +35,7 @@ struct Watcher {
     local: LocalReplica,
     rows: Arc<Lookahead>,
     prefix: Vec<u8>,
+    splits: Option<u32>,
     /// Up to where the caller knows the changes. None before the first answer, if the request did not say.
     seen: Option<LogIndex>,
     has_sent: bool,
@@ -53,7 +55,7 @@ pub(crate) fn watch_keys(
     let local = local.ok_or_else(|| Status::failed_precondition("this store does not hold the partition"))?;
     let rows = local.rows.clone().ok_or_else(|| Status::invalid_argument("the meta group has no keys"))?;
     let (prefix, seen) = (request.prefix.to_vec(), request.after.map(LogIndex));
-    let watcher = Watcher { member, local, rows, prefix, seen, has_sent: false, room: None };
+    let watcher = Watcher { member, local, rows, prefix, splits: request.splits, seen, has_sent: false, room: None };
     Ok(futures::stream::unfold(Some(watcher), |watcher| async move {
         let mut watcher = watcher?;
         let stop = watcher.member.stop.clone();
@@ -85,6 +87,8 @@ impl Watcher {
                 let sure = read_index::catch_up_keys(&self.member, &self.local, Instant::now() + CATCH_UP).await;
                 sure.ok_or_else(|| Status::unavailable("the partition has no leader, or this store is behind"))?;
             }
+            // The revision is not lost if the keys have moved.
+            self.check_map()?;
             let gone = || Status::out_of_range("what came right after the revision is forgotten here");
             if is_keepalive_due && is_lost(self.seen, self.position()) {
                 return Err(gone());
@@ -94,6 +98,7 @@ impl Watcher {
             let (changes, cut) = kv::page(&changes, MESSAGE_BYTES);
             // A new watcher starts with the current keys.
             let upto = cut.unwrap_or_else(|| if self.seen.is_none() { self.position() } else { upto });
+            self.check_map()?;
             self.seen = Some(upto);
             if is_keepalive_due || !changes.is_empty() {
                 self.room = self.room_for(&changes).await?;
@@ -107,6 +112,10 @@ impl Watcher {
                 return Err(Status::unavailable("the replica has ended"));
             }
         }
+    }
+
+    fn check_map(&self) -> Result<(), Status> {
+        if self.member.has_split(&self.local, self.splits) { Err(Status::aborted(MOVED)) } else { Ok(()) }
     }
 
     /// Reserves memory for a large message. A slow reader keeps it for long.

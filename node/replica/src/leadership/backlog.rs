@@ -19,6 +19,8 @@ pub(crate) struct Backlog {
     pub stamp: Stamp,
     /// The last entry of earlier terms, or a later one.
     pub upto: LogIndex,
+    /// The last entry that cuts the partition.
+    pub cut: Option<LogIndex>,
 }
 
 impl Backlog {
@@ -29,6 +31,7 @@ impl Backlog {
     pub(crate) async fn read(group: &Group, upto: LogIndex) -> io::Result<Self> {
         // More keys than this would not be remembered after applying either.
         let (mut newest, mut time, mut stamp) = (VecDeque::new(), LogTime(0), Stamp::default());
+        let mut cut = None;
         let note = |index: LogIndex, bytes| {
             // A command that this release cannot read stops the replica when it is applied.
             let Ok(command) = Command::decode(bytes) else { return };
@@ -38,6 +41,7 @@ impl Backlog {
                 CommandBody::Append(append) => (append.parts, Some(index.0)),
                 // Whether a rewrite changes anything is known once it is applied.
                 CommandBody::Rewrite(rewrite) | CommandBody::Upsert(rewrite, _) => (vec![rewrite.part], None),
+                CommandBody::Cut(_) => return cut = Some(index),
                 CommandBody::Empty
                 | CommandBody::SetSchema(_)
                 | CommandBody::DropTable(_)
@@ -48,7 +52,7 @@ impl Backlog {
             newest.drain(..newest.len().saturating_sub(limits::KEYS_PER_PARTITION));
         };
         group.read_unapplied(upto, note).await?;
-        Ok(Self { keys: newest.into_iter().collect(), time, stamp, upto })
+        Ok(Self { keys: newest.into_iter().collect(), time, stamp, upto, cut })
     }
 
     /// What a key was used for, if it is in an entry of an earlier term.

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use raftduck_consensus::{Group, Proposal};
+use parking_lot::{Mutex, RwLock};
+use raftduck_consensus::{Group, Proposal, ProposeError};
 use raftduck_model::{Command, CommandBody};
 use raftduck_txn::Stamper;
 use raftduck_wire::http::Space;
@@ -22,6 +22,8 @@ use crate::space::{SpaceNow, space_for};
 pub(crate) struct LeaderContext {
     pub group: Group,
     pub term: u64,
+    /// Set before a cut is proposed. All that this leadership has checked and loaded holds only up to there.
+    pub is_sealed: Arc<RwLock<bool>>,
     pub rows: Arc<Lookahead>,
     pub clock: LogClock,
     pub stamper: Arc<Mutex<Stamper>>,
@@ -37,7 +39,15 @@ pub(crate) struct LeaderContext {
 impl LeaderContext {
     /// Proposes a command, in this term only.
     pub(crate) fn propose(&self, body: CommandBody) -> Proposal {
-        let command = Command::new(self.clock.at(Instant::now()), body);
+        self.propose_command(&Command::new(self.clock.at(Instant::now()), body))
+    }
+
+    pub(super) fn propose_command(&self, command: &Command) -> Proposal {
+        // While the lock is held, no cut can come first.
+        let is_sealed = self.is_sealed.read();
+        if *is_sealed && !matches!(command.body, CommandBody::Cut(_)) {
+            return Proposal::refused(ProposeError::NotLeader);
+        }
         self.group.propose_in(self.term, |entry| command.encode_to(entry))
     }
 

@@ -27,7 +27,7 @@ impl LeaderContext {
         let mut stamper = self.stamper.lock();
         let stamp = stamper.take(now, after, op.stamps());
         let command = Command { time: self.clock.at(Instant::now()), ledger: Some(LedgerCommand { stamp, op }), body };
-        self.group.propose_in(self.term, |entry| command.encode_to(entry))
+        self.propose_command(&command)
     }
 
     /// Returns an entry after which none gets a stamp up to this one. None if the leadership has ended. The entries of
@@ -42,7 +42,7 @@ impl LeaderContext {
             positions.mark_unchanged();
             let committed = self.rows.with_ledger(|ledger| ledger.stamp());
             // What a later leader has written reserves stamps for that one.
-            self.group.last_vote().filter(|(term, _)| *term == self.term)?;
+            self.group.last_vote().filter(|(term, _)| *term == self.term && !*self.is_sealed.read())?;
             if promise.is_kept(committed) {
                 return self.rows.position_of_ledger();
             }

@@ -149,6 +149,7 @@ impl Pending {
             return Preview::Unknown;
         }
         let preview = match body {
+            CommandBody::Cut(_) => return Preview::Unknown,
             CommandBody::Transaction(transaction) if is_used(transaction.request) => return Preview::Unknown,
             CommandBody::Transaction(transaction) => self.decide(index, &transaction, true, stored),
             CommandBody::Maintenance(transaction) => self.decide(index, &transaction, false, stored),

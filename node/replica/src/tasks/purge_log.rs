@@ -25,6 +25,7 @@ use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::reconfigure::is_responsive;
 use crate::rows::PartitionRows;
+use crate::splits;
 use copies::CopyProgress;
 
 /// Purging is cheap, and a small delay does no harm.
@@ -67,6 +68,8 @@ pub(crate) async fn run(member: Arc<Member>) {
             };
             // This is a separate statement, so that the status is not locked during the purge.
             let upto = bound(&local.group.status().borrow(), durable, size, copied);
+            // One purged entry is enough to make a new replica ask for a snapshot.
+            let upto = upto.or_else(|| splits::has_whole_log(local).then_some(LogIndex(0)));
             if let Some(upto) = upto {
                 // A group that has stopped needs no purging.
                 let _ = local.group.purge(upto).await;

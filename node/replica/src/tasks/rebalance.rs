@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftduck_model::meta::Meta;
-use raftduck_model::placement::{GroupLeader, StoreObservations, Transfer, plan, spread_leaders};
+use raftduck_model::placement::{
+    GroupLeader, SplitReport, StoreObservations, Transfer, plan, plan_split, spread_leaders,
+};
 use raftduck_model::{GroupId, LogThrottle, ReplicaId, StoreId};
 use raftduck_wire::http::Space;
 use raftduck_wire::proto::store::{
@@ -43,6 +45,7 @@ struct Report {
     /// How full the volume was before it last got more room, and when that happened.
     fuller: Option<(Space, Instant)>,
     lost: Vec<u64>,
+    split: SplitReport,
     /// The stores that it finds slow, and since when.
     slow: BTreeMap<StoreId, Instant>,
     /// Whether the store's reports began after the last round.
@@ -91,6 +94,7 @@ async fn run_as_leader(member: &Arc<Member>) {
             place_replicas(member, &reports, &mut last_heard).await;
         }
         place_replicas(member, &reports, &mut last_heard).await;
+        split_partitions(member, &reports).await;
         let transfers = {
             let mut reports = reports.lock();
             let (map, leaders) = (member.meta.borrow().clone(), leaders(&reports));
@@ -106,6 +110,17 @@ async fn run_as_leader(member: &Arc<Member>) {
         for transfer in transfers {
             hand_over(member, transfer, notices.entry(transfer.group).or_default()).await;
         }
+    }
+}
+
+/// At most one cut begins in a round. Each pauses some writes, and moves stamps ahead as an election does.
+async fn split_partitions(member: &Member, reports: &Reports) {
+    let reports = reports.lock().iter().map(|(store, report)| (*store, report.split)).collect();
+    let command = plan_split(&member.meta.borrow(), &reports);
+    if let Some(command) = command {
+        tracing::info!(?command, "partitions are to split");
+        // The next round tries again.
+        let _ = member.meta_here(&command).await;
     }
 }
 
@@ -154,6 +169,7 @@ async fn watch(member: Arc<Member>, store: StoreId, reports: Reports) {
                 let mut reports = reports.lock();
                 let before = reports.get(&store);
                 let (is_back, deposed) = before.map_or((true, None), |report| (report.is_back, report.deposed));
+                let split = update.split_report();
                 let WatchUpdate { groups, tight, spent, lost, slow, .. } = update;
                 let since =
                     |slow| before.and_then(|report| report.slow.get(&slow).copied()).unwrap_or_else(Instant::now);
@@ -165,7 +181,7 @@ async fn watch(member: Arc<Member>, store: StoreId, reports: Reports) {
                 };
                 let eased = before.filter(|report| report.space > space).map(|report| (report.space, Instant::now()));
                 let fuller = eased.or_else(|| before?.fuller);
-                reports.insert(store, Report { groups, space, fuller, lost, slow, is_back, deposed });
+                reports.insert(store, Report { groups, space, fuller, lost, split, slow, is_back, deposed });
             }
         }
         reports.lock().remove(&store);

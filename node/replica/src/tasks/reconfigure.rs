@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftduck_consensus::MembershipChange;
 use raftduck_model::meta::MetaCommand;
 use raftduck_model::{GroupId, LogThrottle};
 use tokio::time::{Instant, timeout};
@@ -11,6 +12,7 @@ use tokio::time::{Instant, timeout};
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::reconfigure::{Action, GroupView, LastCommitted, next_action};
+use crate::splits;
 use crate::watch::Watch;
 
 /// The interval between two looks at a group that is being changed.
@@ -71,6 +73,7 @@ async fn advance(member: &Arc<Member>, local: &LocalReplica, progress: &mut Prog
     };
     match next {
         Action::Wait => {}
+        Action::Step(MembershipChange::AddLearner(_)) if splits::has_whole_log(local) => {}
         Action::HandOver(to) => match local.hand_over(to).await {
             Ok(()) => tracing::info!(%group, %to, "this store's replica will be removed: another leads now"),
             Err(error) if progress.is_due(&error.to_string()) => {

@@ -15,12 +15,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use raftduck_consensus::InitializeError;
 use raftduck_model::meta::{Meta, MetaCommand, Partition, PartitionState, Recovery, Replica};
-use raftduck_model::{GroupId, LogThrottle, ReplicaId, StoreId, error_chain};
+use raftduck_model::{GroupId, LogThrottle, PartitionId, ReplicaId, StoreId, error_chain};
 use raftduck_wire::http::Space;
 use tokio::time::Instant;
 
 use crate::member::Member;
 use crate::replicas::ReplicaError;
+use crate::splits;
 use crate::watch::Watch;
 
 const ATTEMPT: Duration = Duration::from_secs(5);
@@ -57,6 +58,7 @@ impl Drop for GroupLock<'_> {
 }
 
 pub(crate) async fn run(member: Arc<Member>) {
+    splits::replay_cuts(&member).await;
     let locks = GroupLocks::default();
     let opening = async {
         let (mut watch, mut notices) = (Watch::start(&member), Notices::default());
@@ -68,7 +70,8 @@ pub(crate) async fn run(member: Arc<Member>) {
     let removing = async {
         let (mut watch, mut notices) = (Watch::start(&member), Notices::default());
         while let Some(now) = map_to_act_by(&member, &mut watch).await {
-            let settled = remove_gone(&member, &now, &locks, &mut notices).await;
+            let settled =
+                remove_gone(&member, &now, &locks, &mut notices).await & remove_orphans(&member, &now, &locks).await;
             watch.changed((!settled).then_some(RETRY)).await;
         }
     };
@@ -115,7 +118,8 @@ async fn map_to_act_by(member: &Arc<Member>, watch: &mut Watch) -> Option<Arc<Me
 
 /// Why this store's replica cannot belong to its group, if that was detected.
 fn divergence(member: &Member, group: GroupId) -> Option<String> {
-    member.group(group)?.group.divergence()
+    let local = member.group(group)?;
+    local.group.divergence().or_else(|| member.registry.given_up(local.replica.id))
 }
 
 /// Deletes all replicas that were removed from this store. False if some are left.
@@ -143,6 +147,18 @@ async fn remove_gone(member: &Arc<Member>, meta: &Meta, locks: &GroupLocks, noti
                 settled = false;
             }
         }
+    }
+    settled
+}
+
+/// Deletes the children of cuts that were applied here only after their heirs had been removed. False if some are left.
+async fn remove_orphans(member: &Member, meta: &Meta, locks: &GroupLocks) -> bool {
+    let is_orphan = |child: PartitionId| member.registry.replica(child.group()).is_none() && member.rows.has(child);
+    let children = meta.partitioning().into_iter().flat_map(|map| map.splits_since(0)).map(|split| split.child);
+    let mut settled = true;
+    for child in children.filter(|child| meta.replica_on(child.group(), member.store).is_none() && is_orphan(*child)) {
+        let lock = locks.try_lock(child.group());
+        settled &= lock.is_some() && member.delete(child.group()).await.is_ok();
     }
     settled
 }
@@ -193,15 +209,13 @@ async fn open_missing(member: &Arc<Member>, meta: &Meta, locks: &GroupLocks, not
         }
         let is_new = member.group(group).is_none();
         if is_new {
-            // A replica that is being added has no log yet. One that votes has a log, or has lost it.
-            let votes = meta.group(group).is_some_and(|(voters, _)| voters.contains(&replica));
-            let opened = match member.unusable(group, replica.id, votes && creating.is_none()) {
-                Some(reason) => Err(reason),
-                None => match member.open_replica(group, replica).await {
-                    Err(error @ ReplicaError::Behind { .. }) => Err(error.to_string()),
-                    opened => Ok(opened),
-                },
-            };
+            if let Some(partition) = partition
+                && splits::awaits_cut(member, meta, partition.id).await
+            {
+                settled = false;
+                continue;
+            }
+            let opened = open(member, meta, group, replica, creating.is_some()).await;
             match opened {
                 Err(reason) => {
                     lost.insert(replica.id);
@@ -237,6 +251,32 @@ async fn open_missing(member: &Arc<Member>, meta: &Meta, locks: &GroupLocks, not
         member.groups_changed.send_replace(());
     }
     settled
+}
+
+/// The outer error says why the replica is lost. After the inner one, it can be tried again.
+async fn open(
+    member: &Arc<Member>,
+    meta: &Meta,
+    group: GroupId,
+    replica: Replica,
+    is_creating: bool,
+) -> Result<Result<(), ReplicaError>, String> {
+    let is_heir = match group.partition() {
+        Some(partition) => match splits::inherit(member, meta, partition, replica).await {
+            Ok(is_heir) => is_heir,
+            Err(error) => return Ok(Err(error.into())),
+        },
+        None => false,
+    };
+    // A replica that is being added has no log yet. One that votes has a log, or has lost it.
+    let votes = meta.group(group).is_some_and(|(voters, _)| voters.contains(&replica));
+    if let Some(reason) = member.unusable(group, replica.id, votes && !is_creating && !is_heir) {
+        return Err(reason);
+    }
+    match member.open_replica(group, replica).await {
+        Err(error @ ReplicaError::Behind { .. }) => Err(error.to_string()),
+        opened => Ok(opened),
+    }
 }
 
 async fn initialize(member: &Arc<Member>, partition: &Partition, replica: ReplicaId, notices: &mut Notices) -> bool {

@@ -21,6 +21,16 @@ const PAUSE: Duration = Duration::from_millis(25);
 
 /// The replies to these calls, in their order. None for those that no leader has answered by `deadline`.
 pub(super) async fn ask(member: &Member, calls: Vec<(PartitionId, Call)>, deadline: Instant) -> Vec<Option<Reply>> {
+    ask_by_map(member, calls, None, deadline).await
+}
+
+/// The same, but a partition that has split since the map with so many `splits` does not answer.
+pub(super) async fn ask_by_map(
+    member: &Member,
+    calls: Vec<(PartitionId, Call)>,
+    splits: Option<u32>,
+    deadline: Instant,
+) -> Vec<Option<Reply>> {
     let (mut replies, mut hints, began) = (vec![None; calls.len()], BTreeMap::new(), Instant::now());
     for attempt in 0.. {
         let mut by_store: BTreeMap<StoreId, Vec<usize>> = BTreeMap::new();
@@ -31,7 +41,10 @@ pub(super) async fn ask(member: &Member, calls: Vec<(PartitionId, Call)>, deadli
         }
         let until = deadline.min(Instant::now() + FIRST_ATTEMPT.max(began.elapsed()));
         let answers = by_store.iter().map(|(store, places)| {
-            let parts = places.iter().map(|place| RowsPart::of_ledger(calls[*place].0, &calls[*place].1)).collect();
+            let parts = places
+                .iter()
+                .map(|place| RowsPart { splits, ..RowsPart::of_ledger(calls[*place].0, &calls[*place].1) })
+                .collect();
             timeout_at(until, send(member, *store, parts, until))
         });
         for (places, answer) in by_store.values().zip(join_all(answers).await) {

@@ -230,9 +230,14 @@ fn expiries(member: &Member, led: &Led) -> Calls {
 }
 
 /// The calls that forget those of the commits that all their partitions have settled.
-async fn forgettable(member: &Member, commits: Vec<(TxnId, Vec<PartitionId>)>) -> Calls {
+async fn forgettable(member: &Member, mut commits: Vec<(TxnId, Vec<PartitionId>)>) -> Calls {
+    let Some(map) = member.meta.borrow().partitioning().filter(|_| !commits.is_empty()) else { return Calls::new() };
+    for (_, partitions) in &mut commits {
+        *partitions = partitions.iter().flat_map(|partition| map.descendants(*partition, 0)).collect();
+    }
     let partitions = BTreeSet::from_iter(commits.iter().flat_map(|(_, partitions)| partitions).copied());
-    let replies = ask(member, partitions.iter().map(|partition| (*partition, Call::Intents)).collect()).await;
+    let calls = partitions.iter().map(|partition| (*partition, Call::Intents)).collect();
+    let replies = leaders::ask_by_map(member, calls, Some(map.splits), Instant::now() + CALL_TIME).await;
     let intents: BTreeMap<_, _> = partitions.into_iter().zip(replies).collect();
     let mut by_home: BTreeMap<PartitionId, Vec<TxnId>> = BTreeMap::new();
     for (txn, partitions) in commits {

@@ -11,7 +11,7 @@ use raftduck_wire::http::plain::NodeStatus;
 
 pub(super) async fn status(State(app): State<App>) -> Answered {
     let view = app.control.view();
-    view.meta.partition_count().ok_or_else(Problem::not_ready)?;
+    view.meta.bucket_count().ok_or_else(Problem::not_ready)?;
     let leader = view.leader(GroupId::META).map(|leader| leader.store);
     let of = app.here().or(leader);
     let replica = of.and_then(|store| view.stores.get(&store)?.groups.get(&GroupId::META).copied());

@@ -5,12 +5,11 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use raftduck_control::caller::{Reservation, Role};
 use raftduck_control::meter::{Meter, Stage};
-use raftduck_control::{Code, Problem};
-use raftduck_control::{Session, upload::Upload};
-use raftduck_formats::Format;
-use raftduck_formats::{Body, ReadOptions};
+use raftduck_control::upload::Upload;
+use raftduck_control::{Code, Problem, Session};
+use raftduck_formats::{Body, Format, ReadOptions};
 use raftduck_http::{App, body, meter, session};
-use raftduck_model::hash::{KeyValue, body_digest, partition_of};
+use raftduck_model::hash::{KeyValue, body_digest, key_hash};
 use raftduck_model::{Column, ColumnType};
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -109,8 +108,8 @@ impl PlainTable {
 
     pub(super) fn place(&self, app: &App, key: &str) -> Result<RowLocation, Problem> {
         let view = app.control.view();
-        let partitions = view.meta.partition_count().ok_or_else(Problem::not_ready)?;
-        let partition = partition_of(KeyValue::Text(key), partitions);
+        let map = view.meta.partitioning().ok_or_else(Problem::not_ready)?;
+        let partition = map.of_hash(key_hash(KeyValue::Text(key)));
         let leader = view.leader(partition.group()).and_then(|leader| view.meta.stores.get(&leader.store));
         let worker = leader.map_or_else(|| "unknown".to_owned(), |info| info.address.clone());
         Ok(RowLocation { partition: partition.0, worker })

@@ -25,7 +25,7 @@ fn readiness(app: &App) -> Result<&'static str, Problem> {
     if app.stop.is_cancelled() {
         return Err(Problem::new(Code::NotReady, "the process is about to end"));
     }
-    app.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
+    app.control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
     Ok("ok\n")
 }
 

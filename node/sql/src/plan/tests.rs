@@ -1,4 +1,5 @@
 use proptest::prelude::*;
+use raftduck_model::hash::partition_of_hash;
 
 use raftduck_model::Distribution;
 use raftduck_model::meta::StoreInfo;
@@ -71,7 +72,7 @@ fn replicated_tables_are_read_by_every_chosen_store() {
 
     // A single partition key needs one store. A statement that reads only replicated tables can run on any store.
     let of_keys = |keys: &[u64]| StatementInfo { keys: Some(keys.iter().copied().collect()), ..facts.clone() };
-    let PartitionId(home) = partition_of_hash(7, meta.partition_count().unwrap());
+    let PartitionId(home) = partition_of_hash(7, meta.bucket_count().unwrap());
     assert_eq!(asked(&of_keys(&[7]), &one_has), [format!("  partitions {home},13")]);
     assert_eq!(asked(&of_keys(&[]), &have_not), ["  partitions 13"]);
 }

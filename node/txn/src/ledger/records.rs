@@ -40,7 +40,7 @@ impl Key {
     const CLOCK: [u8; 3] = prefix(b'c');
     pub(super) const INTENTS: [u8; 3] = prefix(b'i');
     pub(super) const TABLES: [u8; 3] = prefix(b't');
-    pub(super) const HOME_RECORDS: [u8; 3] = prefix(b'h');
+    pub(super) const HOME_RECORDS: [u8; 3] = raftduck_model::kv::HOME_RECORDS;
 
     /// The prefix of a table's commits, which are sorted by their stamps.
     pub(super) fn commits(table: TableId) -> KeyBytes {

@@ -13,9 +13,9 @@ use crate::tls::explain;
 
 /// Size limit, in bytes, of refusals and of responses about one store. Both may name each of 4,096 groups.
 pub(crate) const SMALL_BYTES: usize = 128 << 10;
-/// Size limit of the cluster's state without tables, where 4,096 partitions with five replicas take 2 MB, and of the
+/// Size limit of the cluster's state without tables, where 4,096 partitions with five replicas take 4 MB, and of the
 /// report on a log entry, which may quote the entry.
-pub(crate) const LARGE_BYTES: usize = 4 << 20;
+pub(crate) const LARGE_BYTES: usize = 6 << 20;
 /// How many characters of an unexpected response an error quotes.
 const EXCERPT_CHARS: usize = 300;
 /// The member of the cluster's state that holds the tables.

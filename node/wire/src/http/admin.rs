@@ -1,5 +1,6 @@
 //! The bodies of the admin contract, `/admin/v1/…`, which workers serve to the tools that operate the cluster.
 
+use raftduck_model::meta::PartitionTarget;
 use raftduck_model::{ClusterId, GroupId, StoreId};
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,21 @@ pub struct BootstrapRequest {
     pub partitions: u32,
     /// The number of replicas of each partition.
     pub replication: u32,
+    /// Whether the new cluster's partitions split by themselves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub auto_split: bool,
+}
+
+impl BootstrapRequest {
+    pub const DEFAULT_PARTITIONS: u32 = 12;
+}
+
+/// The body of `POST /admin/v1/resize`. What is missing stays as it is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ResizeRequest {
+    pub partitions: Option<PartitionTarget>,
+    pub replication: Option<u32>,
 }
 
 /// `POST finalise`.
@@ -49,6 +65,12 @@ pub struct Identity {
     /// intervene.
     #[serde(default)]
     pub stopped: Vec<GroupId>,
+    /// The room for new rows on its volume, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub free_bytes: Option<u64>,
+    /// Whether a split waits for more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_room_to_split: bool,
 }
 
 /// `GET partitions/{partition}/entries/{index}`: an entry of a partition's log, and what a store's replica did with it.

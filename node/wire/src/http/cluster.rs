@@ -94,6 +94,9 @@ pub struct ClusterAnswer {
     /// What is wrong with this gateway's files of tokens and certificates, by their paths. Absent if nothing is.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub file_errors: BTreeMap<String, String>,
+    /// The progress of splits and of a change of the replication factor, in words. Missing if none is under way.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resizing: Vec<String>,
 }
 
 /// The state of the continuous archive.

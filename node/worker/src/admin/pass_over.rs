@@ -35,7 +35,7 @@ pub(crate) enum PassOverError {
     OtherEntry { index: u64, found: String, asked: String },
     #[error("{0:?} is not an entry's number")]
     InvalidNumber(String),
-    #[error("entry {0} says who the partition's replicas are, which cannot be passed over")]
+    #[error("entry {0} splits the partition or says who its replicas are, which cannot be passed over")]
     Membership(u64),
     #[error(
         "entry {0} announces the columns of table {1:?}: without it, later rows are lost, though acknowledged. Give \
@@ -105,7 +105,7 @@ impl Store {
         if entry.as_ref().is_some_and(has_outcome) {
             return Err(PassOverError::Outcome(index));
         }
-        if entry.is_some_and(|entry| matches!(entry.payload, Payload::Membership(_))) {
+        if entry.is_some_and(|entry| matches!(entry.payload, Payload::Membership(_)) || entry.payload.cut().is_some()) {
             return Err(PassOverError::Membership(index));
         }
         // The entry may not have arrived here yet. It may still come from a store that was not told to skip it.
@@ -210,6 +210,7 @@ fn describe(entry: &CommittedEntry, meta: &Meta) -> String {
             let keys = changes.map(|change| String::from_utf8_lossy(&change.key)).take(DESCRIBED_KEYS);
             format!("a transaction on keys: {}", keys.collect::<Vec<_>>().join(", "))
         }
+        Ok(CommandBody::Cut(split)) => format!("the split that creates partition {}", split.child),
         Ok(CommandBody::DropTable(id)) => format!("{} is dropped", table(id)),
         Err(error) => format!("what this release cannot read ({error}): run the newer one that wrote it"),
     };

@@ -142,7 +142,7 @@ fn shares(
     };
     let rows = decode(rows, schema)?;
     let column = rows.columns().get(column as usize).context("the result lacks the column that distributes it")?;
-    let shares = rows_by_hash(column.as_ref(), count).context("a column of this type cannot distribute rows")?;
+    let shares = rows_by_hash(column.as_ref(), count.into()).context("a column of this type cannot distribute rows")?;
     let share = |(partition, share): (PartitionId, Vec<u32>)| -> anyhow::Result<(usize, Bytes)> {
         // Partitions are numbered from 1.
         Ok((partition.0 as usize - 1, encode(&take_record_batch(&rows, &UInt32Array::from(share))?)?))

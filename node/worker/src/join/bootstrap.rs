@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftduck_consensus::InitializeError;
-use raftduck_model::meta::InitialPlacement;
-use raftduck_model::meta::{Meta, MetaCommand, MetaError, Replica, StoreInfo};
+use raftduck_model::meta::{InitialPlacement, Meta, MetaCommand, MetaError, PartitionTarget, Replica, StoreInfo};
 use raftduck_model::{ClusterId, Feature, GroupId, ReplicaId, StoreId};
 use raftduck_replica::{Member, Membership};
 use raftduck_wire::http::BootstrapRequest;
@@ -90,7 +89,13 @@ pub(crate) async fn bootstrap(worker: &Arc<Worker>, request: BootstrapRequest) -
         address: request.stores[0].clone(),
         reason: format!("{error:#}"),
     })?;
-    create_meta_group(&store.member, &membership, &command, deadline).await
+
+    create_meta_group(&store.member, &membership, &command, deadline).await?;
+    if request.auto_split && member.is_none() && Feature::Resize.is_at(membership.level) {
+        let auto = MetaCommand::Resize { partitions: Some(PartitionTarget::AUTO), replication: None };
+        store.member.propose_meta(&auto, deadline).await.map_err(|_| BootstrapError::NoLeader)??;
+    }
+    Ok(())
 }
 
 fn check_request(request: &BootstrapRequest) -> Result<(), BootstrapError> {

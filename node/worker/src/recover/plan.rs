@@ -6,7 +6,7 @@ use raftduck_model::hash::body_digest;
 use raftduck_model::meta::{
     LEVEL, Meta, MetaCommand, MetaError, PartitionState, RecoveredPartition, Recovery, Replica,
 };
-use raftduck_model::{ClusterId, Epoch, GroupId, LogId, ReplicaId, StoreId, Table, TableId};
+use raftduck_model::{ClusterId, Epoch, GroupId, LogId, PartitionId, ReplicaId, Split, StoreId, Table, TableId};
 use serde::{Deserialize, Serialize};
 
 use crate::recover::report::{ReplicaReport, Report};
@@ -60,6 +60,11 @@ impl GroupPlan {
 /// Why there is no plan.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum PlanError {
+    #[error(
+        "the remaining volumes have partition {0} and the partition map from different sides of a split: add another \
+             volume that has the partition, or restore a backup"
+    )]
+    TornSplit(PartitionId),
     #[error("the reports are of clusters {0} and {1}: give those of one cluster")]
     OtherCluster(ClusterId, ClusterId),
     #[error("there are two reports of store {0}: give one, made after its worker ended")]
@@ -113,7 +118,9 @@ pub fn plan(reports: &[Report]) -> Result<RecoveryPlan, PlanError> {
     let tables = tables(state, &reports);
     // The partition of replicated tables is created with the first such table, and that entry may be lost.
     let is_new = state.everywhere.is_none() && tables.iter().any(Table::is_replicated);
-    for group in state.groups().chain(is_new.then_some(GroupId(state.partitions.len() as u32 + 1))) {
+    check_splits(state, &reports)?;
+    let replicated = state.partitioning().filter(|_| is_new).map(|map| map.replicated().group());
+    for group in BTreeSet::from_iter(state.groups().chain(replicated)) {
         let id = ReplicaId(ids.next().unwrap_or(u64::MAX));
         groups.push(plan_group(state, &reports, group, id, &mut held));
     }
@@ -143,6 +150,18 @@ pub fn plan(reports: &[Report]) -> Result<RecoveryPlan, PlanError> {
     // A plan can always be encoded as JSON.
     plan.id = format!("{:016x}", body_digest(&serde_json::to_vec(&plan).unwrap_or_default()).0);
     Ok(plan)
+}
+
+/// A parent from before a cut would have its child's rows too, and a map from before would lose them.
+fn check_splits(state: &Meta, reports: &[&Report]) -> Result<(), PlanError> {
+    let Some(map) = state.partitioning() else { return Ok(()) };
+    let last = |id: PartitionId| newest_logs(reports, id.group()).first().and_then(|(_, replica)| replica.last);
+    let is_torn = |split: &Split| match state.split_record(*split) {
+        Some(record) => last(split.parent).is_some_and(|last| last.index < record.cut.0),
+        None => last(split.child).is_some(),
+    };
+    let torn = map.at(state.growth.wanted.max(map.splits + 1)).splits_since(0).find(is_torn);
+    torn.map_or(Ok(()), |split| Err(PlanError::TornSplit(split.parent)))
 }
 
 fn incomplete(recovered: &Meta, reports: &[&Report], groups: &[GroupPlan]) -> Option<Incomplete> {

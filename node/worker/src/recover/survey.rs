@@ -148,7 +148,8 @@ impl KnownTables {
             CommandBody::DropTable(table) => {
                 self.dropped.insert(table);
             }
-            CommandBody::Empty
+            CommandBody::Cut(_)
+            | CommandBody::Empty
             | CommandBody::Append(_)
             | CommandBody::Rewrite(_)
             | CommandBody::Upsert(..)

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot, StateMachine};
 use raftduck_engine::{ApplyBatch, ApplyOutcome, EngineEntry, InstallError, PartOutcome, Store};
 use raftduck_model::kv::{KeyEvent, VersionedValue};
-use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, SchemaVersion, TableId, error_chain};
+use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, SchemaVersion, Split, TableId, error_chain};
 use raftduck_replica::{AppliedKey, Decision, PartitionRows, Range};
 use raftduck_wire::http::Space;
 use tokio::sync::watch;
@@ -171,6 +171,10 @@ impl PartitionRows for EnginePartition {
 
     fn checkpointed(&self) -> Option<LogId> {
         self.engine.partition(self.partition).checkpointed()
+    }
+
+    fn prepare_split(&self, split: Split) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { self.engine.prepare_split(split).await.map_err(io::Error::other) })
     }
 }
 

@@ -92,7 +92,7 @@ impl Call {
     /// Begins a transaction that sees all that was acknowledged before.
     async fn pin(
         &self,
-        BackupBegin { tables, partitions, stamp }: BackupBegin,
+        BackupBegin { tables, partitions, stamp, splits }: BackupBegin,
     ) -> anyhow::Result<(PinnedRead, BackupBegun)> {
         let (member, deadline) = (&self.store.member, Instant::now() + CATCH_UP);
         let tables: Vec<_> = tables.into_iter().map(TableId).collect();
@@ -113,6 +113,7 @@ impl Call {
         let pinned = self.store.engine.pin(spec).await?;
         let is_here = pinned.applied.iter().all(|(id, applied)| Some(applied) >= least.get(&id.group()));
         ensure!(is_here && pinned.applied.len() == groups.len(), "a partition has just moved");
+        ensure!(!groups.iter().any(|local| member.has_split(local, Some(splits))), "a partition has just split");
         ensure!(reader.has_history(at), "the history of a table has expired meanwhile");
         ensure!(stamp.is_some() || pinned.pending_tables.is_empty(), "the cluster's level has just been raised");
         let begun = begun(&pinned, &visibility.hidden);

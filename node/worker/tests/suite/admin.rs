@@ -41,6 +41,7 @@ impl Transcript<'_> {
                         *found = json!(format!("<{one}>"));
                     }
                 }
+                value.as_object_mut().map(|members| members.remove("free_bytes"));
                 serde_json::to_string_pretty(&value).unwrap()
             }
             Err(_) => answer.to_owned(),

@@ -46,7 +46,7 @@ async fn jobs_do_not_displace_clients_idempotency_keys() {
     let table = cluster.create_table("t").await;
     let add = r#"{"queue": "q", "call": {"add": {"request": "00000000000000000000000000000001", "jobs": [{}]}}}"#;
     eventually(async || {
-        let request = QueueRequest { partition: 1, request: add.into(), timeout_ms: 5_000 };
+        let request = QueueRequest { splits: 0, partition: 1, request: add.into(), timeout_ms: 5_000 };
         match cluster.client(0).queue(request).await.unwrap().into_inner().outcome {
             Some(queue_response::Outcome::Reply(_)) => Ok(()),
             other => Err(format!("{other:?}")),
@@ -91,7 +91,12 @@ async fn a_stream_answers_each_call_except_for_long_values() {
         let prefix = "a".into();
         Call::Keys(KeysRequest { partition, prefix, exact: true, timeout_ms: 10_000, ..KeysRequest::default() })
     };
-    let look = QueueRequest { partition: 1, request: r#"{"queue": "q", "call": "look"}"#.into(), timeout_ms: 10_000 };
+    let look = QueueRequest {
+        splits: 0,
+        partition: 1,
+        request: r#"{"queue": "q", "call": "look"}"#.into(),
+        timeout_ms: 10_000,
+    };
     // There is no third partition.
     for (calls, expected) in [
         ([put(1, 1), put(2, 20_000), put(3, 1)], [Some("written"), Some("written"), Some("not written")]),

@@ -57,9 +57,9 @@ fn an_even_replication_factor_is_refused() {
 }
 
 #[test]
-fn partitions_and_replication_factor_are_for_ever() {
-    refused_for(&with("/spec/partitions", json!(24)), Some(&small()), &["partitions", "12"]);
-    refused_for(&with("/spec/replicationFactor", json!(1)), Some(&small()), &["replicationFactor", "3"]);
+fn partitions_and_replication_factor_can_change() {
+    assert!(refused(&with("/spec/partitions", json!(24)), Some(&small())).is_empty());
+    assert!(refused(&with("/spec/replicationFactor", json!(1)), Some(&small())).is_empty());
 }
 
 #[test]

@@ -236,6 +236,8 @@ static MOST: AtomicUsize = AtomicUsize::new(0);
 
 async fn identity() -> Json<Identity> {
     Json(Identity {
+        free_bytes: None,
+        lacks_room_to_split: false,
         store: StoreId(Uuid::nil()),
         cluster: Some(CLUSTER),
         level: 1,

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::snapshots::Snapshot;
 use super::{Clients, PAUSE, Write, WriteResult};
 use crate::gateway::TABLE;
+use crate::slices::SLICES;
 
 #[derive(Default)]
 pub struct Bystander {
@@ -21,7 +22,7 @@ pub struct Bystander {
 impl Clients {
     pub(super) async fn run_bystander(self: Arc<Self>, quiet: Table, coins: Vec<Table>) {
         self.bystander.begin.notified().await;
-        for partition in 1..=self.partitions {
+        for PartitionId(partition) in SLICES.partitions() {
             if let Some(loaded) = self.gateway().table(TABLE) {
                 self.write_row(loaded, partition).await;
             }
@@ -32,8 +33,10 @@ impl Clients {
             }
         }
         let mut left = self.begin_read(&quiet);
+        // No more splits happen by now, and some gateway has just written to all partitions.
+        let map = SLICES.at(self.gateways.iter().map(|gateway| gateway.map().splits).max().unwrap_or_default());
         while !left.is_empty() {
-            self.read(self.gateway(), self.gateway().random_store(), &quiet, &mut left).await;
+            self.read(self.gateway(), map, self.gateway().random_store(), &quiet, &mut left).await;
             sleep(PAUSE).await;
         }
         while self.read_coins(self.gateway(), &coins, Snapshot::Shared, None).await.is_none() {
@@ -43,7 +46,7 @@ impl Clients {
     }
 
     async fn write_row(&self, table: Table, partition: u32) {
-        let write = Write { table, partition, key: self.number(), rows: vec![self.number()] };
+        let write = Write { table, partition, key: self.number(), rows: vec![self.row_in(partition)] };
         if let WriteResult::Written(index) = self.send(&write, usize::MAX).await {
             self.check.answered(write.table.id, PartitionId(partition), &write.rows, index, false);
         }

@@ -40,7 +40,18 @@ impl Clients {
     }
 
     pub(super) async fn call(&self, gateway: &Gateway, to: PartitionId, call: &Call) -> Option<(Reply, Written)> {
-        let written = self.deliver(gateway, RowsPart::of_ledger(to, call)).await?.ok()?;
+        self.call_by(gateway, None, to, call).await
+    }
+
+    /// None also if the partition has split since the map with so many `splits`.
+    pub(super) async fn call_by(
+        &self,
+        gateway: &Gateway,
+        splits: Option<u32>,
+        to: PartitionId,
+        call: &Call,
+    ) -> Option<(Reply, Written)> {
+        let written = self.deliver(gateway, RowsPart { splits, ..RowsPart::of_ledger(to, call) }).await?.ok()?;
         Some((serde_json::from_slice(&written.reply).ok()?, written))
     }
 
@@ -67,7 +78,7 @@ impl Clients {
                 Some(_) if self.random.percent(LOST_ANSWER_PERCENT) => {}
                 Some(Outcome::Written(written)) => return Some(Ok(written)),
                 Some(Outcome::Refused(refused)) => match refused.code() {
-                    Code::Blocked | Code::Overtaken | Code::TxnEnded => return Some(Err(refused)),
+                    Code::Blocked | Code::Overtaken | Code::Moved | Code::TxnEnded => return Some(Err(refused)),
                     Code::Busy | Code::DiskFull | Code::SchemaBehind | Code::UnknownOutcome => {}
                     _ => self.check.fail(format!("a part of a transaction is refused: {}", refused.detail)),
                 },

@@ -1,4 +1,4 @@
-//! Clients that increment counters, one in each partition, by comparing and setting a key's value.
+//! Clients that increment counters, one in each slice, by comparing and setting a key's value.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Clients, PAUSE, READ_TIMEOUT};
 use crate::gateway::{Gateway, leader};
-
-const KEY: Bytes = Bytes::from_static(b"n");
+use crate::slices::name_in;
 
 /// The acknowledged numbers of each partition's counter.
 #[derive(Default)]
@@ -45,7 +44,7 @@ impl Clients {
     pub async fn run_counter(self: Arc<Self>) {
         while !self.is_finishing() {
             sleep(self.random.up_to(2 * PAUSE)).await;
-            self.count(1 + self.random.below(self.partitions as usize) as u32).await;
+            self.count(self.random_slice().0).await;
         }
     }
 
@@ -62,9 +61,11 @@ impl Clients {
     }
 
     async fn read_counter(&self, gateway: &Gateway, partition: u32) -> Option<u64> {
+        let (prefix, (partition, splits)) = (name_in(partition).into(), gateway.route(partition));
         let request = KeysRequest {
             partition,
-            prefix: KEY,
+            prefix,
+            splits: Some(splits),
             exact: true,
             consistency: self.consistency().into(),
             timeout_ms: READ_TIMEOUT.as_millis() as u32,
@@ -83,8 +84,8 @@ impl Clients {
         let mut transaction = Transaction {
             request: KeyDigest(0),
             body: BodyDigest(0),
-            compare: vec![Compare { key: KEY, expected }],
-            then: vec![Change { key: KEY, value: Some(value(from + 1)) }],
+            compare: vec![Compare { key: name_in(partition).into(), expected }],
+            then: vec![Change { key: name_in(partition).into(), value: Some(value(from + 1)) }],
             otherwise: Vec::new(),
         };
         transaction.body = body_digest(&transaction.to_bytes());
@@ -100,7 +101,7 @@ impl Clients {
         self.pending.fetch_add(1, Ordering::Relaxed);
         let mut to = self.gateway().random_store();
         let held = loop {
-            match self.gateway().append(to, part.clone()).await {
+            match self.gateway().append(to, self.gateway().routed(part.clone())).await {
                 Some(part_outcome::Outcome::Written(written)) => break Some(written.held),
                 Some(part_outcome::Outcome::Refused(refused)) if refused.code() == refused::Code::Invalid => {
                     self.check.fail(format!("a transaction is refused: {}", refused.detail));

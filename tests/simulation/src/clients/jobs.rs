@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::{Clients, PAUSE};
 use crate::clock;
 use crate::gateway::{CALL_TIMEOUT, leader};
+use crate::slices::name_in;
 
 /// The duration of a lease, during which a leader sometimes dies. While a store waits for its disk, its simulated clock
 /// may run up to half again as fast as others', which no real clock does. So clients rely on only half of their lease.
@@ -39,7 +40,7 @@ impl Clients {
     pub async fn run_jobs(self: Arc<Self>) {
         while !self.is_finishing() {
             sleep(self.random.up_to(2 * PAUSE)).await;
-            let partition = 1 + self.random.below(self.partitions as usize) as u32;
+            let partition = self.random_slice().0;
             if self.random.below(3) == 0 {
                 self.add_jobs(partition).await;
             } else {
@@ -112,13 +113,14 @@ impl Clients {
 
     /// Calls a partition's leader, with this number of attempts at most.
     async fn ask_queue(&self, partition: u32, call: Call, attempts: usize) -> Option<Reply> {
-        let request = serde_json::to_vec(&Request::new("q".to_owned(), call)).ok()?;
+        let request = serde_json::to_vec(&Request::new(name_in(partition), call)).ok()?;
         self.pending.fetch_add(1, Ordering::Relaxed);
         let mut to = self.gateway().random_store();
         let mut answer = None;
         for _ in 0..attempts {
             let timeout_ms = CALL_TIMEOUT.as_millis() as u32;
-            let request = QueueRequest { partition, request: request.clone().into(), timeout_ms };
+            let (partition, splits) = self.gateway().route(partition);
+            let request = QueueRequest { partition, splits, request: request.clone().into(), timeout_ms };
             let outcome = match self.gateway().directory.client(to) {
                 Ok(mut store) => timeout(CALL_TIMEOUT, store.queue(request)).await.ok().and_then(Result::ok),
                 Err(_) => None,

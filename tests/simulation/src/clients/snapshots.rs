@@ -59,7 +59,9 @@ impl Clients {
     /// As for REPEATABLE READ.
     pub(super) async fn newest_snapshot(&self, gateway: &Gateway) -> Option<Snapshot> {
         let acknowledged = self.check.history().acknowledged();
-        let replies = join_all(self.partition_ids().map(|id| self.call(gateway, id, &Call::Newest))).await;
+        let map = gateway.map();
+        let replies =
+            join_all(map.partitions().map(|id| self.call_by(gateway, Some(map.splits), id, &Call::Newest))).await;
         let stamps = replies.into_iter().map(|it| if let (Reply::Newest(stamp), _) = it? { Some(stamp) } else { None });
         Some(Snapshot::At(stamps.collect::<Option<Vec<_>>>()?.into_iter().max()?, acknowledged))
     }
@@ -86,11 +88,12 @@ impl Clients {
     ) -> Option<Vec<FoundRow>> {
         let mut acknowledged = self.check.history().acknowledged();
         let consistency = if matches!(snapshot, Snapshot::Stale) { Consistency::Stale } else { self.consistency() };
+        let map = gateway.map();
         let stores = self.choose_stores(gateway, matches!(snapshot, Snapshot::OfOneStore));
         let ask = async |snapshot: Option<Stamp>, snapshot_only| {
             let (snapshot, txn) = (snapshot.map(|stamp| stamp.0), own.map(|(txn, _)| txn.into()));
             let queries = stores.iter().map(|(store, bounds)| {
-                let request = request(tables, bounds.clone(), consistency);
+                let request = request(map, tables, bounds.clone(), consistency);
                 self.query(gateway, *store, QueryRequest { snapshot, snapshot_only, txn, ..request })
             });
             let answer = |result| if let QueryResult::Rows(answer) = result? { Some(answer) } else { None };
@@ -115,13 +118,14 @@ impl Clients {
         let bounds = answers.iter().flat_map(|answer| &answer.bounds);
         let read = Read {
             stamp,
+            map,
             tables: tables.iter().map(|table| table.id).collect(),
             partitions: bounds.map(|bound| (PartitionId(bound.partition), bound.least_index)).collect(),
             acknowledged,
             own: own.map(|(txn, writes)| (txn.number, writes.clone())),
             coins: rows.iter().map(FoundRow::coin).collect(),
         };
-        let is_whole = tables.len() > 1 && read.partitions.len() == self.partitions as usize && own.is_none();
+        let is_whole = tables.len() > 1 && read.partitions.len() == map.count() as usize && own.is_none();
         if let Some(stamp) = stamp.filter(|_| is_whole && sum(read.coins.iter().copied()) != 0) {
             self.check.fail(format!("4: the snapshot {stamp} has a part of a transaction"));
         }
@@ -132,7 +136,7 @@ impl Clients {
     /// A replica of each partition, or all replicas on one store.
     fn choose_stores(&self, gateway: &Gateway, is_one: bool) -> BTreeMap<StoreId, Vec<PartitionBound>> {
         let (mut chosen, one) = (BTreeMap::<_, Vec<_>>::new(), gateway.random_store());
-        for partition in self.partition_ids() {
+        for partition in gateway.map().partitions() {
             let stores = gateway.replicas(partition);
             let store =
                 if is_one { stores.iter().find(|it| **it == one) } else { stores.get(self.random.below(stores.len())) };

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use raftduck_model::ledger::{KeyedRequest, LedgerOp, Owner, TxnId};
-use raftduck_model::{BodyDigest, Feature, KeyDigest, PartitionId, RowIds, Stamp, Table};
+use raftduck_model::{BodyDigest, Feature, KeyDigest, PartitionId, Partitioning, RowIds, Stamp, Table};
 use raftduck_txn::{ABANDONED_AFTER, Call, Coordinator, Reply, Savepoint, Verdict};
 use raftduck_wire::proto::store::RowsPart;
 use raftduck_wire::proto::store::refused::Code;
@@ -43,6 +43,7 @@ impl Drop for Running<'_> {
 /// One write to one partition.
 struct Change {
     table: Table,
+    splits: u32,
     partition: PartitionId,
     inserted: Vec<Coin>,
     deleted: Vec<FoundRow>,
@@ -56,7 +57,7 @@ impl Change {
         if !self.deleted.is_empty() {
             RowIds::new(self.deleted.iter().map(|row| row.id).collect()).encode(&mut gone);
         }
-        RowsPart { gone: gone.freeze(), ..write.part(&self.table) }
+        RowsPart { gone: gone.freeze(), splits: Some(self.splits), ..write.part(&self.table) }
     }
 
     fn add_to(&self, writes: &mut Writes) {
@@ -97,7 +98,9 @@ impl Clients {
                 self.exchange_in_one_entry(&tables).await;
                 continue;
             }
-            let (key, home) = request.unwrap_or_else(|| (KeyDigest(self.number().into()), self.random_partition()));
+            let (key, home) = request.unwrap_or_else(|| {
+                (KeyDigest(self.number().into()), self.gateway().map().ancestor(self.random_slice()))
+            });
             let is_done = if self.random.percent(5) {
                 // The gateway is cut off, so the client goes on without it.
                 let (clients, tables) = (self.clone(), tables.clone());
@@ -140,12 +143,16 @@ impl Clients {
 
     /// A write to one partition, which commits by itself.
     async fn exchange_in_one_entry(&self, tables: &[Table]) -> Option<()> {
-        let (gateway, partition, key) = (self.gateway(), self.random_partition(), self.number());
+        let (gateway, key) = (self.gateway(), self.number());
+        let (map, partition) = (gateway.map(), gateway.map().ancestor(self.random_slice()));
         let table = tables[self.random.below(tables.len())].clone();
         let mut deleted = self.read_coins(gateway, std::slice::from_ref(&table), Snapshot::Shared, None).await?;
         deleted.retain(|row| row.partition == partition && self.random.percent(30));
-        let inserted = vec![Coin::new(self.number(), sum(deleted.iter().map(FoundRow::coin)), table.id, partition)];
-        let (change, mut writes) = (Change { table, partition, inserted, deleted }, Writes::default());
+        let mut coins =
+            std::iter::repeat_with(|| Coin::new(self.number(), sum(deleted.iter().map(FoundRow::coin)), table.id));
+        let inserted = vec![coins.find(|coin| coin.partition(map) == partition)?];
+        let (change, mut writes) =
+            (Change { table, partition, splits: map.splits, inserted, deleted }, Writes::default());
         change.add_to(&mut writes);
         self.check.history().committing(key, writes);
         // A late copy of a write that was refused may still commit.
@@ -155,22 +162,21 @@ impl Clients {
     }
 
     /// Changes that replace some of these rows by others with the same sum.
-    fn exchange(&self, tables: &[Table], mut rows: Vec<FoundRow>) -> Vec<Change> {
+    fn exchange(&self, map: Partitioning, tables: &[Table], mut rows: Vec<FoundRow>) -> Vec<Change> {
         let most = if rows.len() > FEW_COINS { 5 } else { 2 };
         let count = rows.len().min(1 + self.random.below(most));
         let deleted: Vec<_> = (0..count).map(|_| rows.swap_remove(self.random.below(rows.len()))).collect();
         let share = self.random.below(1000) as i32 + 1;
-        let coin = |amount| {
-            Coin::new(self.number(), amount, tables[self.random.below(tables.len())].id, self.random_partition())
-        };
+        let coin = |amount| Coin::new(self.number(), amount, tables[self.random.below(tables.len())].id);
         let inserted = [share, sum(deleted.iter().map(FoundRow::coin)).wrapping_sub(share)].map(coin);
-        let places = tables.iter().flat_map(|table| self.partition_ids().map(move |partition| (table, partition)));
+        let places = tables.iter().flat_map(|table| map.partitions().map(move |partition| (table, partition)));
         let change = |(table, partition): (&Table, PartitionId)| {
-            let is_here = |coin: &Coin| (coin.table, coin.partition) == (table.id, partition);
+            let is_here = |coin: &Coin| (coin.table, coin.partition(map)) == (table.id, partition);
             let deleted = deleted.iter().filter(|row| is_here(&row.coin())).copied().collect();
             Change {
                 table: table.clone(),
                 partition,
+                splits: map.splits,
                 inserted: inserted.into_iter().filter(is_here).collect(),
                 deleted,
             }
@@ -225,7 +231,7 @@ impl Transaction<'_> {
             } else {
                 clients.read_coins(gateway, tables, snapshot, Some((id, &writes))).await.unwrap_or_default()
             };
-            let changes = clients.exchange(tables, rows);
+            let changes = clients.exchange(gateway.map(), tables, rows);
             // A statement that times out leaves its writes on their way.
             let time = if random.percent(10) { random.up_to(PAUSE) } else { Duration::MAX };
             let written = timeout(time, join_all(changes.iter().map(|change| self.write(change)))).await;
@@ -248,6 +254,7 @@ impl Transaction<'_> {
         let Self { clients, gateway, .. } = *self;
         let part = change.part(clients.number());
         for _ in 0..MAX_ATTEMPTS {
+            self.coordinator.lock().follow(gateway.map());
             let (writer, after) = self.coordinator.lock().send_to(change.partition);
             let (txn, after) = (Some(writer.txn.into()), after.max(self.known_stamp()).0);
             match clients.deliver(gateway, RowsPart { txn, epoch: writer.epoch, after, ..part.clone() }).await? {
@@ -278,8 +285,12 @@ impl Transaction<'_> {
     }
 
     async fn propose(&self, to: PartitionId, call: &Call) -> Option<Verdict> {
+        self.propose_by(None, to, call).await
+    }
+
+    async fn propose_by(&self, splits: Option<u32>, to: PartitionId, call: &Call) -> Option<Verdict> {
         loop {
-            let (Reply::Verdict(verdict), written) = self.clients.call(self.gateway, to, call).await? else {
+            let (Reply::Verdict(verdict), written) = self.clients.call_by(self.gateway, splits, to, call).await? else {
                 return None;
             };
             self.observe(written.begun, written.stamp);
@@ -290,11 +301,14 @@ impl Transaction<'_> {
     }
 
     async fn roll_back_to(&self, savepoint: Savepoint) -> Option<()> {
+        let map = self.gateway.map();
+        self.coordinator.lock().follow(map);
         let mut calls = self.coordinator.lock().roll_back_to(savepoint);
         if self.clients.bug == Some(InjectedBug::PartialRollback) {
             calls.pop();
         }
-        let verdicts = join_all(calls.iter().map(|(partition, call)| self.propose(*partition, call))).await;
+        let verdicts =
+            join_all(calls.iter().map(|(partition, call)| self.propose_by(Some(map.splits), *partition, call))).await;
         verdicts.iter().all(|verdict| *verdict == Some(Verdict::Done)).then_some(())
     }
 

@@ -24,7 +24,7 @@ pub struct FoundRow {
 
 impl FoundRow {
     pub fn coin(&self) -> Coin {
-        Coin { value: self.value, table: self.table, partition: self.partition }
+        Coin { value: self.value, table: self.table }
     }
 
     fn to_numbers(self) -> [u64; 5] {

@@ -4,17 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
-use raftduck_model::kv::{Change, Changes, KeyRange, KeyView, StoredKeys, Transaction, VersionedValue};
+use raftduck_model::kv::{
+    Change, Changes, KeyRange, KeyValues, KeyView, Lineage, StoredKeys, Transaction, VersionedValue,
+};
 use raftduck_model::ledger::{LedgerCommand, LedgerOp};
 use raftduck_model::{
     BodyDigest, Command, CommandBody, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, Rewrite, SchemaVersion,
-    Slot, Stamp, StoreId, TableId, limits,
+    Slot, Split, Stamp, StoreId, TableId, limits,
 };
 use raftduck_replica::Decision;
 use raftduck_txn::{Effect, Ledger, Span, Update, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::check::Checker;
+use crate::slices::{SLICES, row_hash};
 
 static NO_CHANGES: Changes = Changes::new();
 
@@ -31,6 +34,9 @@ pub struct Partition {
     values: BTreeMap<Vec<u8>, (Vec<u8>, u64)>,
     named: BTreeSet<(TableId, SchemaVersion)>,
     dropped: BTreeSet<TableId>,
+    /// Those that cuts have made, until the store takes them.
+    #[serde(skip)]
+    pub children: Vec<(PartitionId, Partition)>,
 }
 
 /// The hidden columns `_idx`, `_ord` and `_del`.
@@ -131,6 +137,7 @@ impl Partition {
             CommandBody::Rewrite(rewrite) => {
                 return Some(row_index(0).map_or(Decision::TxnEnded, |it| self.rewrite(&rewrite, it, entry)));
             }
+            CommandBody::Cut(split) => self.cut(split, index),
             CommandBody::Upsert(..) => check.fail(format!("entry {index} checks keys, which no table has")),
             CommandBody::SetSchema(table) => _ = self.named.insert((table.id, table.version)),
             CommandBody::DropTable(table) => {
@@ -148,6 +155,22 @@ impl Partition {
             }
         }
         None
+    }
+
+    pub fn generation(&self) -> u32 {
+        Lineage::decode(self.value(Lineage::KEY)).generation()
+    }
+
+    fn cut(&mut self, split: Split, index: u64) {
+        let mut values = KeyValues::default();
+        values.change(&self.scan(&[], &[]).map(|(key, stored)| (key, (stored.revision, Some(stored.value)))).collect());
+        let Some(cut) = values.cut(split, LogIndex(index)) else { return };
+        let mut child = Self { membership: Vec::new(), values: BTreeMap::new(), children: Vec::new(), ..self.clone() };
+        for (half, changes, moves) in [(&mut *self, cut.parent, false), (&mut child, cut.child, true)] {
+            changes.into_iter().for_each(|(key, (revision, value))| half.change(&[Change { key, value }], revision.0));
+            half.rows.values_mut().for_each(|rows| rows.retain(|row, _| split.moves(row_hash(*row)) == moves));
+        }
+        self.children.push((split.child, child));
     }
 
     fn apply_to_ledger(&mut self, command: &LedgerCommand, time: LogTime, entry: Entry<'_>) -> Update {
@@ -209,6 +232,9 @@ impl Partition {
         }
         self.remember(part.key, part.body, index, false);
         for (value, place) in super::decode(&part.data).zip(first.1..) {
+            if SLICES.at(self.generation()).of_hash(row_hash(value)) != entry.partition {
+                check.fail(format!("3: entry {index} of partition {} has a row of another", entry.partition));
+            }
             let row = Row { id: (first.0, place), deleted_by: None };
             if self.rows.entry(table).or_default().insert(value, row).is_some() {
                 check.fail(format!("2: {store}: row {value} is written again by entry {index}"));

@@ -30,6 +30,9 @@ pub(crate) struct Arguments {
     /// The number of workers, of which the first three are hit by faults.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(3..=13))]
     workers: u16,
+    /// Goes from 3 workers and 3 partitions to 6 and 24 during the faults.
+    #[arg(long, conflicts_with = "workers")]
+    grow: bool,
 }
 
 pub(crate) async fn run(arguments: Arguments) -> anyhow::Result<()> {
@@ -43,7 +46,7 @@ pub(crate) async fn run(arguments: Arguments) -> anyhow::Result<()> {
         config.jobs = arguments.jobs;
         config.rows_between = ROWS_BESIDE_JOBS;
     }
-    config.workers = arguments.workers;
+    (config.workers, config.grows) = (if arguments.grow { 3 } else { arguments.workers }, arguments.grow);
     config.round.retain(|fault| !arguments.skip.iter().any(|skip| fault.to_string().contains(skip)));
     chaos::run(config).await
 }

@@ -18,8 +18,7 @@ mod recent;
 mod watcher;
 
 pub use recent::KeyFilter;
-pub use watcher::Streams;
-pub use watcher::{Kind, Watcher};
+pub use watcher::{Kind, Streams, Watcher};
 
 /// A replica that sends nothing for this long is given up. It sends something every five seconds, but may have to catch
 /// up before its first message.
@@ -30,6 +29,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 struct Changes {
     control: Arc<Control>,
     partition: PartitionId,
+    /// The changes end with the partition's next split.
+    generation: u32,
     prefix: Bytes,
     /// The revision up to which all changes were returned. `None` before the first answer, if the watch starts with the
     /// newest revision.
@@ -44,8 +45,13 @@ struct Changes {
 
 impl Changes {
     /// The changes after the revision `after`, or from now on.
-    pub(crate) fn new(control: Arc<Control>, partition: PartitionId, prefix: Bytes, after: Option<u64>) -> Self {
-        Self { control, partition, prefix, after, stream: None, turn: 0, forgotten: 0, newest: None }
+    pub(crate) fn new(
+        control: Arc<Control>,
+        (partition, generation): (PartitionId, u32),
+        prefix: Bytes,
+        after: Option<u64>,
+    ) -> Self {
+        Self { control, partition, generation, prefix, after, stream: None, turn: 0, forgotten: 0, newest: None }
     }
 
     /// The next changes, in whole revisions. Every few seconds without changes, the result is empty.
@@ -62,7 +68,8 @@ impl Changes {
             }
             let stores = self.control.view().stores_of(self.partition);
             if self.stream.is_none() {
-                if deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+                let has_split = self.control.router.map().generation(self.partition) > self.generation;
+                if has_split || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                     return Err(unanswered(self.partition));
                 }
                 self.stream = self.ask(&stores).await;
@@ -105,7 +112,12 @@ impl Changes {
 
     async fn ask(&self, stores: &[StoreId]) -> Option<Streaming<KeysChanged>> {
         let mut store = self.control.stores.client(*stores.get(self.turn % stores.len().max(1))?)?;
-        let request = WatchKeysRequest { partition: self.partition.0, prefix: self.prefix.clone(), after: self.after };
+        let request = WatchKeysRequest {
+            partition: self.partition.0,
+            prefix: self.prefix.clone(),
+            after: self.after,
+            splits: Some(self.generation),
+        };
         Some(timeout(REPLICA_TIMEOUT, store.watch_keys(request)).await.ok()?.ok()?.into_inner())
     }
 }

@@ -58,7 +58,7 @@ async fn a_change_that_may_be_made_can_be_repeated_under_the_key_that_was_made_f
     let cluster = cluster().await;
     cluster.publish.send_modify(|view| Arc::make_mut(&mut Arc::make_mut(view).meta).level = Feature::KeyValues.level());
     let control = cluster.control();
-    let leader = kv::partition_of("a", control.view().meta.partition_count().unwrap()).0 as usize - 1;
+    let leader = kv::bucket_of("a", control.view().meta.bucket_count().unwrap()).0 as usize - 1;
     cluster.inject(leader, [Fault::LoseReply, Fault::Refuse(refused::Code::DiskFull)]);
     let put = async |key: Option<&str>| {
         let then = vec![Change { key: "a".into(), value: Some("1".into()) }];

@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use raftduck_model::kv::Transaction;
 use raftduck_model::{OnConflict, PartitionId, StoreId, Table};
 use raftduck_rows::{arrow_schema, batch, primary_key};
+use raftduck_wire::proto::store::RowsPart;
 use raftduck_wire::rpc;
 use rand::RngExt;
 use tokio::time::{Instant, sleep_until};
@@ -22,6 +23,8 @@ use super::outcome::{NextStep, NotWrittenReason, PermanentFailure, WrittenPart, 
 use super::result::{AppendError, Appended, Failure, PartResult, summary};
 use super::split::Part;
 use crate::view::ClusterView;
+
+mod divide;
 
 /// The timeout of a part's first attempt, without the time for its bytes. It only passes in full if a leader vanishes
 /// and its successor is not known yet. A shorter timeout would send rows twice to a slow cluster, and make it slower.
@@ -53,8 +56,13 @@ pub enum Order {
 }
 
 /// A part that is being sent to its partition's leader.
+#[derive(Clone)]
 struct PendingPart {
     part: Part,
+    /// See [`raftduck_wire::proto::store::RowsPart::splits`].
+    splits: Option<u32>,
+    /// If it is a further piece of a part that was divided: the position of that one.
+    piece_of: Option<usize>,
     state: State,
     attempts: u32,
     /// An attempt ended without an outcome, so the part may have been written.
@@ -71,7 +79,7 @@ struct PendingPart {
 impl PendingPart {
     fn new(part: Part, state: State) -> Self {
         let (avoided, why) = (HashMap::new(), NotWrittenReason::Unsent);
-        Self { part, state, attempts: 0, uncertain: false, hint: None, avoided, why }
+        Self { part, splits: None, piece_of: None, state, attempts: 0, uncertain: false, hint: None, avoided, why }
     }
 
     fn avoids(&self, store: &StoreId, now: Instant) -> bool {
@@ -272,6 +280,9 @@ impl Router {
     ) -> Vec<PendingPart> {
         let mut calls = FuturesUnordered::new();
         let mut view = self.view.clone();
+        for PendingPart { part, splits, .. } in &mut tracks {
+            *splits = (self.mode.is_indivisible || part.rows > 0 || !part.gone.is_empty()).then_some(self.mode.splits);
+        }
         loop {
             let now = Instant::now();
             // Once a part may be written, the request can only be completed. Its other parts then keep their places in
@@ -284,6 +295,9 @@ impl Router {
                 break;
             }
             let current = view.borrow_and_update().clone();
+            if let Some(map) = current.meta.partitioning().filter(|map| map.splits > self.mode.splits) {
+                divide::follow(&mut tracks, table.filter(|_| !self.mode.is_indivisible), map);
+            }
             let times = CallTimes { admit_by, deadline };
             for (store, members) in take_due(&mut tracks, &current, now, deadline) {
                 calls.push(self.call(current.clone(), store, members, table, &tracks, times));
@@ -308,7 +322,7 @@ impl Router {
         if let Some(table) = table {
             tracks.iter_mut().for_each(|track| track.describe_duplicate(table));
         }
-        tracks
+        divide::merge(tracks)
     }
 
     /// Sends the parts of `members` to one store. The future borrows nothing, so that many calls can run at once.
@@ -327,7 +341,8 @@ impl Router {
         let times = CallTimes { deadline: times.deadline.min(Instant::now() + attempt_time(attempts, bytes)), ..times };
         // A part that is sent again may have broken the stream that it was in.
         let may_share = attempts == 1;
-        let parts = sent.iter().map(|track| self.on_wire(&track.part, table)).collect();
+        let parts =
+            sent.iter().map(|track| RowsPart { splits: track.splits, ..self.on_wire(&track.part, table) }).collect();
         let router = self.clone();
         async move {
             let outcomes = router.send(known, store, parts, times, may_share).await;
@@ -417,6 +432,8 @@ fn record_reply(tracks: &mut [PendingPart], reply: CallOutcomes, crowded: &Crowd
                 track.hint = hint.filter(|hint| *hint != store && !track.avoids(hint, now));
                 let pause = match (&why, track.hint) {
                     (_, Some(_)) => Duration::ZERO,
+                    // The new map ends the pause.
+                    (NotWrittenReason::Split, _) => FIRST_ATTEMPT,
                     (NotWrittenReason::Busy { retry_after_ms, .. }, _) => {
                         crowded.record(track.part.partition, now);
                         backoff(track.attempts, 0).max(Duration::from_millis((*retry_after_ms).into()))

@@ -12,6 +12,10 @@ impl Router {
     /// Commits an entry without rows in each of the table's partitions. It follows all rows that their leaders have
     /// accepted, and has the stores migrate the table to this version.
     pub async fn write_nothing(&self, table: &Table, deadline: Instant) -> Result<(), AppendError> {
+        self.across_splits(deadline, |map| async move { self.by(map).write_nothing_once(table, deadline).await }).await
+    }
+
+    async fn write_nothing_once(&self, table: &Table, deadline: Instant) -> Result<(), AppendError> {
         let (table, meta) = (&table.at(table.stored_version()), self.view.borrow().meta.clone());
         let (key, data) =
             (KeyDigest(rand::random()), batch::encode(&RecordBatch::new_empty(arrow_schema::of_table(table))));

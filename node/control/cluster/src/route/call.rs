@@ -54,7 +54,9 @@ impl Router {
             return RowsPart { ledger: true, transaction: false, ..sent };
         }
         let Some(coordinator) = &self.coordinator else { return sent };
-        let (Writer { txn, epoch }, after) = coordinator.lock().send_to(part.partition);
+        let (map, mut coordinator) = (self.map(), coordinator.lock());
+        coordinator.follow(map);
+        let (Writer { txn, epoch }, after) = coordinator.send_to(part.partition);
         RowsPart { txn: Some(txn.into()), epoch, after: sent.after.max(after.0), ..sent }
     }
 

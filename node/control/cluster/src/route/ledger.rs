@@ -66,10 +66,14 @@ impl Router {
         pick: impl Fn(Reply) -> Option<T>,
         deadline: Instant,
     ) -> Result<BTreeMap<PartitionId, T>, AppendError> {
-        let partitions: Vec<_> = self.view.borrow().meta.all_partitions().map(|partition| partition.id).collect();
-        let calls = partitions.iter().map(|partition| (*partition, call.clone())).collect();
-        let replies = self.call_ledgers(calls, pick, deadline).await;
-        partitions.into_iter().zip(replies).map(|(partition, reply)| Ok((partition, reply?))).collect()
+        let (call, pick) = (&call, &pick);
+        let ask = |map| async move {
+            let partitions: Vec<_> = self.view.borrow().meta.all_partitions().map(|partition| partition.id).collect();
+            let calls = partitions.iter().map(|partition| (*partition, call.clone())).collect();
+            let replies = self.by(map).call_ledgers(calls, pick, deadline).await;
+            partitions.into_iter().zip(replies).map(|(partition, reply)| Ok((partition, reply?))).collect()
+        };
+        self.across_splits(deadline, ask).await
     }
 
     /// A snapshot with every commit that was acknowledged before the call.
@@ -78,10 +82,25 @@ impl Router {
         Ok(self.call_all_ledgers(Call::Newest, pick, deadline).await?.into_values().max().unwrap_or_default())
     }
 
-    /// For each partition, the `_idx` up to which the table has only committed rows, and gains none.
+    /// For each bucket and the replicated partition, the `_idx` up to which the table has only committed rows, and gains none.
     pub async fn settled(&self, table: TableId, deadline: Instant) -> Result<BTreeMap<PartitionId, u64>, AppendError> {
-        let pick = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled.settled(table)) } else { None };
-        self.call_all_ledgers(Call::Intents, pick, deadline).await
+        let (map, mut closed) = (self.map(), Stamp::default());
+        if map.splits > 0 {
+            // Otherwise an idle partition would hold back the others of its bucket.
+            closed = self.newest_commit(deadline).await?;
+            self.call_all_ledgers(Call::Close(closed), Some, deadline).await?;
+        }
+        let pick = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled) } else { None };
+        let mut buckets = BTreeMap::new();
+        for (partition, mut unsettled) in self.call_all_ledgers(Call::Intents, pick, deadline).await? {
+            // A partition that is created later was not closed, unless by its parent.
+            if partition != map.replicated() {
+                unsettled.stamp = unsettled.stamp.max(closed);
+            }
+            let least = buckets.entry(map.at(0).ancestor(partition)).or_insert(u64::MAX);
+            *least = unsettled.settled(table).min(*least);
+        }
+        Ok(buckets)
     }
 
     /// The transactions that each partition has not settled, and that may still commit.

@@ -20,6 +20,10 @@ pub struct WriteMode {
     pub precedes_lock: bool,
     /// The table's [`raftduck_model::Table::renames`] when it was found by its name, if it must still have that name.
     pub renames: Option<u64>,
+    /// The version of the map by which the parts were made, or an earlier one.
+    pub splits: u32,
+    /// After a split, parts are refused instead of divided. Those that delete rows always are.
+    pub is_indivisible: bool,
 }
 
 impl WriteMode {

@@ -26,6 +26,9 @@ pub enum PermanentFailure {
     Incompatible(String),
     #[error("another statement changed some of the rows meanwhile")]
     Overtaken,
+    /// The router's view has the new map by now.
+    #[error("the partition was split meanwhile")]
+    Moved,
     #[error("the open transaction {0} has changed some of the rows")]
     Blocked(TxnId),
     #[error("the transaction has ended")]
@@ -60,6 +63,8 @@ pub enum NotWrittenReason {
     Busy { why: String, retry_after_ms: u32 },
     #[error("the leader does not know the table's version yet")]
     Schema,
+    #[error("the partition is being split")]
+    Split,
     /// No answer, or one that leaves the outcome unknown.
     #[error("no leader responded")]
     Unanswered,
@@ -115,6 +120,7 @@ pub(super) fn interpret(outcome: Option<Outcome>) -> NextStep {
                 NextStep::Failed(PermanentFailure::KeyReused { remembered })
             }
             Code::KeyUnknown => NextStep::Failed(PermanentFailure::KeyUnknown),
+            Code::Moved => again(NotWrittenReason::Split, false),
             Code::SchemaBehind => again(NotWrittenReason::Schema, false),
             Code::TableDropped => NextStep::Failed(PermanentFailure::TableDropped),
             Code::Outdated => NextStep::Failed(PermanentFailure::Outdated),

@@ -121,6 +121,10 @@ impl AppendError {
         self.failed.values().any(|failure| *failure == Failure::Final(PermanentFailure::Outdated))
     }
 
+    pub fn has_moved(&self) -> bool {
+        self.failed.values().any(|failure| *failure == Failure::Final(PermanentFailure::Moved))
+    }
+
     pub(crate) fn table_was_dropped(&self) -> bool {
         self.failed.values().any(|failure| *failure == Failure::Final(PermanentFailure::TableDropped))
     }

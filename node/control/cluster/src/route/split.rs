@@ -10,15 +10,14 @@
 //! into one entry continue in the next partitions.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 
 use arrow::array::{Array, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::{filter_record_batch, take_record_batch};
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use bytes::Bytes;
-use raftduck_model::hash::{BodyHasher, KeyValue, key_digest, partition_of};
-use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Table, TableId, limits};
+use raftduck_model::hash::{BodyHasher, KeyValue, key_digest, key_hash};
+use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Partitioning, Table, TableId, limits};
 use raftduck_rows::arrow_schema::to_list;
 use raftduck_rows::batch::{EncodeError, encode};
 use raftduck_rows::keys::rows_by_hash;
@@ -120,22 +119,22 @@ impl From<Chunk> for Part {
 /// The partitions to which a request may write.
 #[derive(Clone, Copy, Debug)]
 pub struct Spread {
-    /// The number of partitions of the cluster.
-    partitions: NonZeroU32,
+    pub map: Partitioning,
     /// The partition of rows that have no partition key.
     pub home: PartitionId,
 }
 
 impl Spread {
-    /// The partitions of a request whose home partition is the hash of `home`.
-    pub fn of(home: &str, partitions: NonZeroU32) -> Self {
-        Self { partitions, home: partition_of(KeyValue::Text(home), partitions) }
+    /// The partitions of a request whose home partition is the hash of `home`. With only the number of buckets, it is split in
+    /// the same way at any time, and the router divides its parts.
+    pub fn of(home: &str, map: impl Into<Partitioning>) -> Self {
+        let map = map.into();
+        Self { map, home: map.of_hash(key_hash(KeyValue::Text(home))) }
     }
 
     /// The partition `places` after the home partition, in a circle.
     fn behind_home(self, places: usize) -> PartitionId {
-        let place = (self.home.0 as usize - 1 + places) % self.partitions.get() as usize;
-        PartitionId(place as u32 + 1)
+        self.map.nth((self.map.position(self.home).unwrap_or_default() + places as u32) % self.map.count())
     }
 }
 
@@ -181,17 +180,16 @@ pub fn split(batch: &RecordBatch, table: &Table, spread: Spread) -> Result<Vec<C
     };
     let mut chunks = Vec::new();
     if let Some(key) = table.key() {
-        for (partition, rows) in by_key(batch, table, key, spread.partitions)? {
+        for (partition, rows) in by_key(batch, table, key, spread.map)? {
             chunks.extend(numbered(partition, encoded(&rows)?));
         }
     } else if table.is_replicated() {
-        // The partition after all others, which every store has.
         let all: Vec<u32> = (0..batch.num_rows() as u32).collect();
-        chunks.extend(numbered(PartitionId(spread.partitions.get() + 1), encoded(&all)?));
+        chunks.extend(numbered(spread.map.replicated(), encoded(&all)?));
     } else {
         let all: Vec<u32> = (0..batch.num_rows() as u32).collect();
         let all = encoded(&all)?;
-        let partitions = spread.partitions.get() as usize;
+        let partitions = spread.map.count() as usize;
         for place in 0..partitions.min(all.len()) {
             let turns = all.iter().skip(place).step_by(partitions).cloned().collect();
             chunks.extend(numbered(spread.behind_home(place), turns));
@@ -223,23 +221,23 @@ pub fn partitions_of(
     spread: Spread,
 ) -> Result<BTreeMap<PartitionId, Vec<u32>>, SplitError> {
     let partition = match table.key() {
-        Some(key) => return by_key(batch, table, key, spread.partitions),
-        None if table.is_replicated() => PartitionId(spread.partitions.get() + 1),
+        Some(key) => return by_key(batch, table, key, spread.map),
+        None if table.is_replicated() => spread.map.replicated(),
         None => spread.home,
     };
     Ok(BTreeMap::from([(partition, (0..batch.num_rows() as u32).collect())]))
 }
 
 /// The indices of each partition's rows.
-fn by_key(
+pub(super) fn by_key(
     batch: &RecordBatch,
     table: &Table,
     key: usize,
-    partitions: NonZeroU32,
+    map: Partitioning,
 ) -> Result<BTreeMap<PartitionId, Vec<u32>>, SplitError> {
     let name = || SplitError::NoKey(table.key_column().map(|column| column.name.clone()).unwrap_or_default());
     let column = batch.columns().get(key).ok_or_else(name)?;
-    rows_by_hash(column.as_ref(), partitions).ok_or_else(name)
+    rows_by_hash(column.as_ref(), map).ok_or_else(name)
 }
 
 /// Numbers the encoded rows of one partition as its chunks.

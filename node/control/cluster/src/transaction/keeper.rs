@@ -71,7 +71,8 @@ impl Keeper {
             return;
         }
         let (txn, mut calls) = {
-            let coordinator = self.coordinator.lock();
+            let (map, mut coordinator) = (self.router.map(), self.coordinator.lock());
+            coordinator.follow(map);
             (coordinator.id(), coordinator.roll_back())
         };
         let forget = Call::Propose { op: LedgerOp::Forget { txns: vec![txn] }, after: Stamp::default() };

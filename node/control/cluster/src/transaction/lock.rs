@@ -212,7 +212,7 @@ async fn update<T>(
     deadline: Instant,
     edit: impl Fn(&mut Vec<Grant>) -> T,
 ) -> Result<T, WriteError> {
-    let partition = kv::partition_of(name, control.view().meta.partition_count().ok_or(WriteError::NotReady)?);
+    let partition = kv::bucket_of(name, control.view().meta.bucket_count().ok_or(WriteError::NotReady)?);
     let key = Bytes::from([&kv::LOCKS, name.as_bytes()].concat());
     let _turn = control.lock_turns[body_digest(&key).0 as usize % control.lock_turns.len()].lock().await;
     loop {

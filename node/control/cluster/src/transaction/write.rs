@@ -27,7 +27,7 @@ const SHORT_WAIT: Duration = Duration::from_millis(400);
 /// Why a part was not written. A committed transaction is the cause, or the writer's own.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Conflict {
-    /// Some of the rows to delete are gone.
+    /// Some of the rows to delete are gone, or the partition has split.
     Overtaken,
     DuplicateKey {
         partition: PartitionId,
@@ -42,7 +42,7 @@ impl Conflict {
     /// Gives back a failure that is no conflict.
     pub fn of(partition: PartitionId, failure: Failure) -> Result<Self, Failure> {
         match failure {
-            Failure::Final(PermanentFailure::Overtaken) => Ok(Self::Overtaken),
+            Failure::Final(PermanentFailure::Overtaken | PermanentFailure::Moved) => Ok(Self::Overtaken),
             Failure::Final(PermanentFailure::DuplicateKey { row, key }) => {
                 Ok(Self::DuplicateKey { partition, row, key })
             }

@@ -67,6 +67,7 @@ impl Merge {
         let entry = self.stores.entry(store).or_default();
         entry.connected = true;
         entry.tight = update.tight;
+        entry.lacks_room_to_split = update.lacks_room_to_split;
         entry.slow = update.slow.iter().filter_map(|store| store.parse().ok()).collect();
         if !update.groups.is_empty() {
             entry.groups = update.groups.iter().map(|status| (GroupId(status.group), group_view(status))).collect();

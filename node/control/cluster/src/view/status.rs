@@ -48,8 +48,11 @@ pub fn cluster(view: &ClusterView) -> ClusterAnswer {
         level: info.level,
         nearly_full: is_nearly_full(view, *id),
     });
+    let lacks_room = |id| view.stores.get(id).is_some_and(|store| store.connected && store.lacks_room_to_split);
+    let without_room = view.meta.stores.iter().filter(|(id, _)| lacks_room(*id)).map(|(_, info)| info.address.clone());
     ClusterAnswer {
         archive: None,
+        resizing: view.meta.resize_progress(&Vec::from_iter(without_room)),
         file_errors: raftduck_wire::follow::errors(),
         cluster: view.meta.cluster.map(|cluster| cluster.to_string()),
         level: view.meta.level,

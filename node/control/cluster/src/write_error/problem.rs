@@ -108,10 +108,12 @@ fn refused(error: &AppendError, partition: PartitionId, reason: &PermanentFailur
         PermanentFailure::Incompatible(_) => {
             Problem::new(Code::BadValue, detail).hint("correct the rows, and send them under a new key")
         }
-        PermanentFailure::Overtaken | PermanentFailure::Blocked(_) if error.may_have_rows() => {
+        PermanentFailure::Overtaken | PermanentFailure::Moved | PermanentFailure::Blocked(_)
+            if error.may_have_rows() =>
+        {
             Problem::new(Code::PartlyWritten, detail)
         }
-        PermanentFailure::Overtaken | PermanentFailure::Blocked(_) => Problem::busy(detail),
+        PermanentFailure::Overtaken | PermanentFailure::Moved | PermanentFailure::Blocked(_) => Problem::busy(detail),
         PermanentFailure::DiskFull(_) => Problem::new(Code::DiskFull, detail)
             .hint("wait a few seconds for a store with more space to take over, or give the workers larger volumes"),
         PermanentFailure::MemoryFull(_) => Problem::new(Code::MemoryFull, detail),

@@ -45,7 +45,7 @@ pub(super) async fn open(control: &Control, since: &Since, failures: &Failures) 
         // A transaction's rows may be committed, and its changes of the catalog not yet.
         let is_committing = meta.tables.keys().any(|table| meta.committer(*table).is_some());
         let is_same = is_same && !is_committing && objects(&meta).eq(objects(&before.meta));
-        if is_same && meta.everywhere.is_some() == before.meta.everywhere.is_some() {
+        if is_same && meta.groups().eq(before.meta.groups()) {
             shared_state::check_not_restoring(control).await?;
             return Ok(snapshot(connections, stamp, meta, next_values, began, ended));
         }
@@ -100,7 +100,12 @@ fn assign(view: &ClusterView, failures: &Failures) -> Result<BTreeMap<StoreId, V
 fn begin(meta: &Meta, partitions: Vec<PartitionId>, Since { rows, keys }: &Since, stamp: Option<Stamp>) -> BackupBegin {
     let copied = |id: PartitionId| CopiedPartition { partition: id.0, rows: rows.get(id), keys: keys.get(id) };
     let tables = tables(meta).into_iter().map(|(id, ..)| id.0).collect();
-    BackupBegin { tables, partitions: partitions.into_iter().map(copied).collect(), stamp: stamp.map(|stamp| stamp.0) }
+    BackupBegin {
+        tables,
+        splits: meta.splits(),
+        partitions: partitions.into_iter().map(copied).collect(),
+        stamp: stamp.map(|stamp| stamp.0),
+    }
 }
 
 fn snapshot(

@@ -79,8 +79,8 @@ impl Record {
 
 /// Takes the lease with this name, unless it has a holder. A view's lease is named by its key.
 pub async fn try_lease<'a>(work: Execution<'a>, name: &str) -> Result<Option<Lease<'a>>, StatementError> {
-    let partitions = work.control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
-    let lease = Lease::new(work.control, kv::partition_of(name, partitions), key(b'l', name));
+    let partitions = work.control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
+    let lease = Lease::new(work.control, kv::bucket_of(name, partitions), key(b'l', name));
     Ok(lease.acquire().await.map_err(unsaved)?.then_some(lease))
 }
 

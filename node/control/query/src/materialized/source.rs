@@ -1,12 +1,12 @@
 //! Counts the rows of a table by where they lie in the partitions' logs.
 
-use raftduck_model::Table;
 use raftduck_model::catalog::Incremental;
 use raftduck_model::meta::Meta;
+use raftduck_model::{Partitioning, Table};
 use raftduck_sql::materialized::{Span, in_spans, with_row_ids};
 
 use super::segments::{Extent, Segments};
-use crate::stored_rows::{numbers_per_store, settled_rows};
+use crate::stored_rows::{numbers_per_store, position_count, settled_rows};
 use crate::{Execution, StatementError};
 
 #[derive(Clone, Copy)]
@@ -27,7 +27,7 @@ pub struct Census {
 
 impl<'a> Source<'a> {
     pub fn new(work: Execution<'a>, meta: &Meta, table: &'a Table) -> Self {
-        Self { work, table, partitions: meta.partitions.len() + usize::from(table.is_replicated()) }
+        Self { work, table, partitions: position_count(meta, table) }
     }
 
     pub fn of(work: Execution<'a>, meta: &'a Meta, view: &Incremental) -> Result<Self, StatementError> {
@@ -50,18 +50,21 @@ impl<'a> Source<'a> {
         Ok(self.numbers(&sql).await?.into_iter().map(|[rows]| rows).sum())
     }
 
-    /// Where the rows that meet a condition lie in each partition. Leaves out those behind an open transaction's
+    /// Where the rows that meet a condition lie in each bucket. Leaves out those behind an open transaction's
     /// first write, since it may still add rows there.
     pub async fn extents(self, condition: &str) -> Result<Vec<Option<Extent>>, StatementError> {
         let (rows, settled) = (with_row_ids(self.table), settled_rows(self.work, self.table).await?);
+        let bucket = Partitioning::bucket_sql(self.partitions);
         let sql = format!(
-            "SELECT _part, min(_idx), max(_idx), count(*) FROM {rows} WHERE {condition} AND {settled} GROUP BY _part"
+            "SELECT {bucket}, min(_idx), max(_idx), count(*) FROM {rows} WHERE {condition} AND {settled} GROUP BY 1"
         );
         let found = self.numbers(&sql).await?;
         let mut extents = vec![None; self.partitions];
         for [partition, first, last, rows] in found {
             if let Some(extent) = (partition as usize).checked_sub(1).and_then(|index| extents.get_mut(index)) {
-                *extent = Some(Extent { first, last, rows });
+                // Several stores may answer for one bucket.
+                let all: &mut Extent = extent.get_or_insert(Extent { first, last, rows: 0 });
+                *all = Extent { first: all.first.min(first), last: all.last.max(last), rows: all.rows + rows };
             }
         }
         Ok(extents)

@@ -18,6 +18,7 @@ pub struct Holdings {
 impl Holdings {
     /// Reads the partitions from the view. `turn` selects the store to begin with.
     pub fn of(view: &ClusterView, turn: usize) -> Self {
+        let newborn = view.meta.open_split().map(|split| split.child);
         let mut all: Vec<StorePartitions> = view
             .stores
             .iter()
@@ -27,6 +28,7 @@ impl Holdings {
                     // A store that has not reported its groups yet may have all replicas that the partition map assigns
                     // to it. If not, it refuses.
                     status.groups.is_empty()
+                        || newborn == Some(partition)
                         || status.groups.get(&partition.group()).is_some_and(|group| group.role != Role::Learner)
                 };
                 let partitions = view.meta.all_partitions();

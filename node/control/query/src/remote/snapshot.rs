@@ -55,6 +55,7 @@ impl Execution<'_> {
             consistency: store::Consistency::Linearizable.into(),
             timeout_ms: u32::try_from(self.asked.time_left().as_millis()).unwrap_or(u32::MAX),
             snapshot_only: true,
+            splits: self.asked.splits,
             ..QueryRequest::default()
         };
         let mut client = self.control.stores.client(store).ok_or_else(|| lost("it has no address"))?;

@@ -135,7 +135,7 @@ impl Transfer<'_> {
         let table = self.shipped.tables.iter().find(|sent| sent.table.name == input)?.table.clone();
         let definition = serde_json::to_vec(&table).ok()?;
         let given = given.iter().find(|given| given.table == definition)?.clone();
-        let partitions = self.work.control.view().meta.partition_count()?;
+        let partitions = self.work.control.view().meta.partitioning()?.at(self.work.asked.splits);
         spawn_blocking(move || RoutedTable::split(&given, &table, column, partitions)).await.ok()?
     }
 

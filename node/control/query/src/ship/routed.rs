@@ -1,12 +1,11 @@
 //! Divides a table that stores are given by the partitions in which its rows can have a match.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 
 use arrow::array::UInt32Array;
 use arrow::compute::{concat_batches, take_record_batch};
 use bytes::Bytes;
-use raftduck_model::{PartitionId, Table};
+use raftduck_model::{PartitionId, Partitioning, Table};
 use raftduck_rows::batch::{self, Pieces};
 use raftduck_rows::{arrow_schema, keys};
 use raftduck_wire::proto::store::GivenTable;
@@ -21,7 +20,7 @@ pub(super) struct RoutedTable {
 
 impl RoutedTable {
     /// Divides the rows by the hash of `column`. None if that is not possible, so that each store needs all.
-    pub(super) fn split(given: &GivenTable, table: &Table, column: usize, partitions: NonZeroU32) -> Option<Self> {
+    pub(super) fn split(given: &GivenTable, table: &Table, column: usize, map: Partitioning) -> Option<Self> {
         let bytes: Option<usize> = given.rows.iter().map(|rows| batch::unpacked_bytes(rows).ok()).sum();
         bytes.filter(|bytes| *bytes <= MAX_UNPACKED_BYTES)?;
         let schema = arrow_schema::of_answer(table);
@@ -31,7 +30,7 @@ impl RoutedTable {
             let rows = take_record_batch(&all, &UInt32Array::from(rows)).ok()?;
             Some((partition, Pieces::of(&rows).collect::<Result<_, _>>().ok()?))
         };
-        let rows = keys::rows_by_hash(all.columns().get(column)?, partitions)?.into_iter().map(encode);
+        let rows = keys::rows_by_hash(all.columns().get(column)?, map)?.into_iter().map(encode);
         Some(Self { definition: given.table.clone(), rows: rows.collect::<Option<_>>()? })
     }
 
@@ -61,7 +60,7 @@ mod tests {
     #[test]
     fn a_store_gets_the_rows_of_its_partitions_and_all_other_tables() {
         let table = testkit::table(vec![testkit::column("k", ColumnType::Integer)]);
-        let (schema, count) = (arrow_schema::of_answer(&table), NonZeroU32::new(4).unwrap());
+        let (schema, count) = (arrow_schema::of_answer(&table), std::num::NonZeroU32::new(4).unwrap());
         let encode = |keys: std::ops::Range<i32>| {
             let keys = Arc::new(Int32Array::from_iter_values(keys));
             batch::encode(&RecordBatch::try_new(schema.clone(), vec![keys]).unwrap()).unwrap()
@@ -70,7 +69,7 @@ mod tests {
         let given = [GivenTable { table: "other".into(), ..routed.clone() }, routed];
 
         let partitions = [PartitionId(1), PartitionId(3)];
-        let narrowed = RoutedTable::split(&given[1], &table, 0, count).unwrap().narrow(&given, &partitions);
+        let narrowed = RoutedTable::split(&given[1], &table, 0, count.into()).unwrap().narrow(&given, &partitions);
         assert_eq!(narrowed[0], given[0]);
         let batches = narrowed[1].rows.iter().map(|rows| batch::decode(rows.clone(), &schema).unwrap());
         let mut keys: Vec<i32> =

@@ -5,15 +5,15 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftduck_cluster::control::Control;
 use raftduck_jobs::{last_queue_time, restore_calls};
 use raftduck_model::hash::key_digest;
 use raftduck_model::kv::{self, Change, Expiry, TimePoint, Transaction, VersionedValue};
-use raftduck_model::{PartitionId, TableId, limits};
+use raftduck_model::{KeyDigest, Partitioning, TableId, limits};
 use raftduck_request::caller::reserved_keys::INSERT_KEYS;
 use raftduck_request::problem::{Code, Problem};
 
 use super::Restore;
-use crate::backup::record::transact;
 use crate::backup::retry::retry;
 use crate::jobs;
 
@@ -27,7 +27,7 @@ impl Restore<'_> {
     /// Returns a note if there are queues.
     pub(super) async fn load_keys(&self) -> Result<Option<String>, Problem> {
         let (control, record, sources) = (self.control, self.claim.record(), self.manifest.key_partitions());
-        let partitions = control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
+        let partitions = control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
         let read = |source| retry(move || self.backup.keys(self.manifest, source));
         // Keys are visible at once, so none is written unless all can be read.
         for source in sources.iter().skip(record.checkpoint.partitions) {
@@ -36,11 +36,11 @@ impl Restore<'_> {
         for source in sources.iter().skip(record.checkpoint.partitions) {
             self.claim.save(control).await?;
             let keys = read(*source).await?;
-            for (number, (partition, then)) in transactions(&keys, partitions).into_iter().enumerate() {
+            for (number, then) in transactions(&keys, partitions).into_iter().enumerate() {
                 let request = key_digest(TableId::OF_KEYS, &format!("restore\0{}/{source}/{number}", record.nonce));
-                let transaction = Transaction { request, then, ..Transaction::default() };
+                let write = |map| write(control, map, request, &then);
                 // It fails only if its keys' lease has expired meanwhile, which would have deleted them anyway.
-                retry(|| transact(control, partition, &transaction)).await?;
+                retry(|| control.router.across_splits(control.deadline(), write)).await?;
             }
             for call in
                 restore_calls(&keys, log_time(&keys)).map_err(|reason| Problem::new(Code::BackupDamaged, reason))?
@@ -57,6 +57,25 @@ impl Restore<'_> {
     }
 }
 
+/// Writes keys of one bucket. A partition knows the request if its parent has had it.
+async fn write(control: &Control, map: Partitioning, request: KeyDigest, changes: &[Change]) -> Result<(), Problem> {
+    let mut by_partition = BTreeMap::<_, Vec<_>>::new();
+    for change in changes {
+        let name = String::from_utf8_lossy(change.key.strip_prefix(Expiry::PREFIX).unwrap_or(&change.key));
+        by_partition.entry(map.of_name(&name)).or_default().push(change.clone());
+    }
+    for (partition, then) in by_partition {
+        let transaction = Transaction { request, then, ..Transaction::default() };
+        control
+            .router
+            .by(map)
+            .transact(partition, &transaction, control.deadline())
+            .await
+            .map_err(|error| Problem::from(&error))?;
+    }
+    Ok(())
+}
+
 fn time_points(keys: &Keys) -> impl Iterator<Item = TimePoint> {
     keys.range(Bytes::from_static(TimePoint::PREFIX)..).map_while(|(key, stored)| TimePoint::read(key, &stored.value))
 }
@@ -67,9 +86,9 @@ fn log_time(keys: &Keys) -> u64 {
 }
 
 /// The transactions that write users' keys, with their leases and the time that they have left.
-fn transactions(keys: &Keys, partitions: NonZeroU32) -> Vec<(PartitionId, Vec<Change>)> {
+fn transactions(keys: &Keys, partitions: NonZeroU32) -> Vec<Vec<Change>> {
     let (points, now): (Vec<_>, _) = (time_points(keys).collect(), log_time(keys));
-    // By partition and lease. Keys without a lease come first, and the leases are among them.
+    // By bucket and lease. Keys without a lease come first, and the leases are among them.
     let mut groups: BTreeMap<_, Vec<(Vec<Change>, usize)>> = BTreeMap::new();
     for (key, stored) in keys {
         // System keys are not UTF-8. The rows that a job was about to write are split for the old partitions.
@@ -90,7 +109,7 @@ fn transactions(keys: &Keys, partitions: NonZeroU32) -> Vec<(PartitionId, Vec<Ch
         let lease = changes.last().and_then(kv::lease_of).map(Bytes::copy_from_slice);
         let size: usize =
             changes.iter().map(|change| change.key.len() + change.value.as_ref().map_or(0, Bytes::len)).sum();
-        let batches = groups.entry((kv::partition_of(name, partitions), lease)).or_default();
+        let batches = groups.entry((kv::bucket_of(name, partitions), lease)).or_default();
         match batches.last_mut() {
             Some((open, bytes))
                 if open.len() < limits::TRANSACTION_PARTS && *bytes + size <= limits::TRANSACTION_BYTES =>
@@ -101,10 +120,7 @@ fn transactions(keys: &Keys, partitions: NonZeroU32) -> Vec<(PartitionId, Vec<Ch
             _ => batches.push((changes, size)),
         }
     }
-    groups
-        .into_iter()
-        .flat_map(|((partition, _), all)| all.into_iter().map(move |(changes, _)| (partition, changes)))
-        .collect()
+    groups.into_values().flatten().map(|(changes, _)| changes).collect()
 }
 
 #[cfg(test)]
@@ -135,6 +151,6 @@ mod tests {
             keys.extend(changes.into_iter().map(stored));
         }
         let expected = [vec![put("a/lease"), expiry("a/lease", 400), put("a/rewritten")], vec![put("a/held"), leased]];
-        assert_eq!(transactions(&keys, NonZeroU32::MIN), expected.map(|changes| (PartitionId(1), changes)));
+        assert_eq!(transactions(&keys, NonZeroU32::MIN), expected);
     }
 }

@@ -120,7 +120,7 @@ impl Restore<'_> {
         file: &File,
     ) -> Result<u64, Problem> {
         let batches = retry(|| self.backup.rows(source, segment, live, file)).await?;
-        let partitions = self.control.view().meta.partition_count().ok_or_else(Problem::not_ready)?;
+        let partitions = self.control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
         let (key, target) = (file.name.clone(), table.clone());
         let split = tokio::task::spawn_blocking(move || parts(batches, &target, &key, Spread::of(&key, partitions)));
         let parts = split.await.map_err(|error| Problem::internal(&error))??;

@@ -88,7 +88,8 @@ impl Change<'_> {
                     self.search.head.merge.is_some() && duplicate.replace(key.clone()).as_ref() != Some(key)
                 }
             };
-            if !may_retry || asked.snapshot != Snapshot::Newest {
+            let has_split = self.follow_splits();
+            if !may_retry || asked.snapshot != Snapshot::Newest && !has_split {
                 return Err(WriteError::from(conflict).into());
             }
             if !self.keeps_progress {
@@ -102,6 +103,16 @@ impl Change<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether there has been a split since the last search. Rows then have other ids, although nobody has changed them.
+    fn follow_splits(&mut self) -> bool {
+        let (before, has_split) = (self.atomic.spread().map.splits, self.atomic.follow_splits());
+        for split in self.atomic.spread().map.splits_since(before) {
+            let inherited = self.own_rows.get(&split.parent).map(|first| (split.child, *first));
+            self.own_rows.extend(inherited);
+        }
+        has_split
     }
 
     /// Searches once, and writes what it finds.
@@ -207,6 +218,7 @@ impl Change<'_> {
         let mode = WriteMode {
             keeps_keys: self.search.keeps_keys(),
             keeps_unique_keys: !self.search.may_move_rows(),
+            is_indivisible: true,
             ..WriteMode::default()
         };
         let mut conflict = None;

@@ -50,7 +50,7 @@ impl InsertSelect<'_> {
     /// The answer if a table of this name exists already; none if there is no such table.
     async fn existing(&self, head: &CreateTable, name: &QualifiedName) -> Result<Option<RowsAnswer>, StatementError> {
         let meta = self.work.control.view().meta.clone();
-        meta.partition_count().ok_or(StatementError::NotReady)?;
+        meta.bucket_count().ok_or(StatementError::NotReady)?;
         let Some(there) = meta.table_named(name) else {
             meta.check_vacant(ObjectKind::Table, name)?;
             return Ok(None);
@@ -67,7 +67,7 @@ impl InsertSelect<'_> {
     async fn make_atomically(&self, head: &CreateTable, full: &QualifiedName) -> Result<RowsAnswer, StatementError> {
         let Execution { control, asked, .. } = self.work;
         let (key, mut asked) = (asked.call.key.as_deref(), asked.clone());
-        let home = key::spread(control, key)?.home;
+        let home = key.map_or_else(|| Ok(key::spread(control, None)?.home), |key| key::home_of(control, key))?;
         let transaction = Arc::new(Transaction::new(control, asked.call.caller.number(), Some(home)));
         asked.call.transaction = Some(transaction.clone());
         let work = Execution { control: &control.within(Some(transaction.clone())), asked: &asked, ..self.work };

@@ -36,7 +36,7 @@ pub(crate) fn target(work: Execution<'_>, meta: &Meta, head: &Insert) -> Result<
 /// The table and the rows of a statement.
 pub(crate) async fn evaluate(work: Execution<'_>, head: &Insert) -> Result<(Arc<Table>, RecordBatch), StatementError> {
     let meta = work.control.view().meta.clone();
-    meta.partition_count().ok_or(StatementError::NotReady)?;
+    meta.bucket_count().ok_or(StatementError::NotReady)?;
     let table = target(work, &meta, head)?;
     let permit = Permit::of_insert(work, head, &table, &positions(&table, head.columns.as_deref())?, &[]).await?;
     let rows = with_rows(work, head, &table, Arc::default(), |rows| rows).await?;

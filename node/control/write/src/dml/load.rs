@@ -51,6 +51,7 @@ impl<'a> Load<'a> {
 
     pub(super) async fn write(&mut self, mut rows: RecordBatch, extent: Extent) -> Result<(), StatementError> {
         self.work.check_rows(self.table, &rows, &self.permit.inserted()).await?;
+        self.atomic.follow_splits();
         let (is_small, spread) = (value_bytes(&rows) <= INLINE_BYTES, self.atomic.spread());
         if matches!(self.conflicts, Conflicts::AtApply(action) if action != OnConflict::Fail) {
             // As in DuckDB, the first of a statement's rows with the same key counts.

@@ -116,10 +116,7 @@ impl Resolver {
         let extent = if slices.len() > 1 { Extent::Piece } else { extent };
         yield_to_retries(work, atomic, &self.table).await;
         for rows in slices {
-            let (mut left, mut turn) = (BTreeMap::new(), None);
-            for (partition, members) in partitions_of(&rows, &self.table, atomic.spread())? {
-                left.extend(members.into_iter().map(|row| (row, partition)));
-            }
+            let (mut left, mut turn) = (BTreeSet::from_iter(0..rows.num_rows() as u32), None);
             if let Some(keys) = atomic.unique_keys() {
                 Box::pin(keys.lock(&rows)).await?;
             }
@@ -130,7 +127,7 @@ impl Resolver {
                 if left.is_empty() {
                     break;
                 }
-                if work.asked.snapshot != Snapshot::Newest {
+                if !atomic.follow_splits() && work.asked.snapshot != Snapshot::Newest {
                     return Err(WriteError::Conflict.into());
                 }
                 if turn.is_none() && atomic.is_alone() && written == 0 {
@@ -141,22 +138,22 @@ impl Resolver {
         Ok(written)
     }
 
-    /// Writes the new rows that are `left` with their partitions, and leaves those that have met a conflict. Returns what is
-    /// written.
+    /// Writes the new rows that are `left`, and leaves those that have met a conflict. Returns what is written.
     async fn attempt(
         &self,
         work: Execution<'_>,
         atomic: &Atomic<'_>,
         rows: &RecordBatch,
-        left: &mut BTreeMap<u32, PartitionId>,
+        left: &mut BTreeSet<u32>,
         extent: Extent,
     ) -> Result<RecordBatch, StatementError> {
-        let (wanted, partitions) = left.iter().map(|(row, partition)| (*row, *partition)).unzip();
-        let Resolved { values, writes } = self.resolve(work, rows, wanted, partitions).await?;
-        left.retain(|row, _| writes.contains_key(row));
+        let Resolved { values, writes } = self.resolve(work, rows, left.iter().copied().collect()).await?;
+        left.retain(|row| writes.contains_key(row));
         let (sizes, mut by_partition) = (row_sizes(rows), BTreeMap::<PartitionId, Vec<u32>>::new());
-        for (row, own) in &*left {
-            by_partition.entry(writes[row].1.map_or(*own, |stored| stored.partition)).or_default().push(*row);
+        for (own, members) in partitions_of(rows, &self.table, atomic.spread())? {
+            for row in members.into_iter().filter(|row| left.contains(row)) {
+                by_partition.entry(writes[&row].1.map_or(own, |stored| stored.partition)).or_default().push(row);
+            }
         }
         let (mut groups, mut parts, mut done) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (partition, members) in &by_partition {
@@ -166,8 +163,9 @@ impl Resolver {
                 groups.push(group);
             }
         }
+        let mode = WriteMode { is_indivisible: true, ..WriteMode::default() };
         let handles_primary_key = self.arbiters.contains(&self.table.primary_key_positions());
-        for (group, outcome) in groups.into_iter().zip(atomic.append(WriteMode::default(), parts, extent).await?) {
+        for (group, outcome) in groups.into_iter().zip(atomic.append(mode, parts, extent).await?) {
             match outcome {
                 Ok(_) => done.extend(group.iter().copied()),
                 Err(taken @ Conflict::DuplicateKey { .. }) if !handles_primary_key => {
@@ -176,23 +174,20 @@ impl Resolver {
                 Err(_) => {}
             }
         }
-        left.retain(|row, _| !done.contains(row));
+        left.retain(|row| !done.contains(row));
         take(&values, done.iter().map(|row| writes[row].0))
     }
 
-    /// Finds out what to write for the `wanted` rows, which belong to these partitions.
+    /// Finds out what to write for the `wanted` rows.
     pub(crate) async fn resolve(
         &self,
         work: Execution<'_>,
         rows: &RecordBatch,
         wanted: Vec<u32>,
-        partitions: BTreeSet<PartitionId>,
     ) -> Result<Resolved, StatementError> {
         let (mut arbiters, new) = (Vec::new(), take(rows, wanted.clone())?);
         for key in &self.arbiters {
-            let is_local = self.table.key().is_some_and(|own| key.contains(&own));
-            let partitions = if is_local { &partitions } else { &lookup::all_partitions(work, &self.table) };
-            let stored = lookup::stored_rows(work, &self.table, key, &with_whole_key(&new, key)?, partitions).await?;
+            let stored = lookup::stored_rows(work, &self.table, key, &with_whole_key(&new, key)?).await?;
             arbiters.push((key, keys_of(rows, key)?, keys_of(&stored.values, key)?, stored));
         }
         // The stored row with each key, until a new row has met it or has taken the key.

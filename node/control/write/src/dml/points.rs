@@ -6,7 +6,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use arrow::array::{Array, RecordBatch, make_comparator};
@@ -16,7 +15,7 @@ use raftduck_cluster::control::Control;
 use raftduck_cluster::route::split::{cut, partitions_of, row_sizes, slices, split};
 use raftduck_cluster::route::{Order, Part, Spread, WriteMode};
 use raftduck_cluster::write_error::WriteError;
-use raftduck_model::{Distribution, KeyDigest, PartitionId, Table};
+use raftduck_model::{KeyDigest, PartitionId, Partitioning, Table};
 use raftduck_query::error::internal;
 use raftduck_query::{
     Execution, Options, Params, RequestContext, Statement, StatementError, StatementRequest, Statements,
@@ -56,9 +55,9 @@ pub async fn merge_points(
     let statement = Statement::parse(&format!("SELECT 'points of table {}'", table.id))?;
     let request = StatementRequest::new(&statement, Params::default(), &Options::default(), call)?;
     let request = StatementRequest { deadline: control.deadline(), ..request };
-    let partitions = control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+    let map = control.view().meta.partitioning().ok_or(StatementError::NotReady)?;
     let work = Execution { statements, control, asked: &request };
-    let merge = Merge { work, table, key, sent, partitions };
+    let merge = Merge { work, table, key, sent, map };
     let mut before = 0;
     for rows in slices(rows, LOOKUP_BYTES) {
         merge.write(&rows).await.map_err(|problem| renumbered(problem, |row| before + row))?;
@@ -72,7 +71,7 @@ struct Merge<'a> {
     table: &'a Arc<Table>,
     key: &'a [usize],
     sent: &'a [usize],
-    partitions: NonZeroU32,
+    map: Partitioning,
 }
 
 /// A point that is not known to be stored exactly once, with its new values.
@@ -126,7 +125,7 @@ impl Merge<'_> {
     }
 
     fn spread(&self) -> Spread {
-        Spread::of(&self.work.asked.name, self.partitions)
+        Spread::of(&self.work.asked.name, self.map)
     }
 
     /// Refuses a row that fits into no log entry. Such a row is alone in its slice or run.
@@ -154,11 +153,7 @@ impl Merge<'_> {
         points: &mut [Point],
     ) -> Result<RecordBatch, StatementError> {
         let wanted = take(rows, points.iter().map(|point| point.last).collect::<Vec<_>>())?;
-        let partitions: BTreeSet<PartitionId> = match self.table.distribution {
-            Distribution::Random => (1..=self.partitions.get()).map(PartitionId).collect(),
-            _ => partitions_of(&wanted, self.table, self.spread())?.into_keys().collect(),
-        };
-        let stored = lookup::stored_rows(self.work, self.table, self.key, &wanted, &partitions).await?;
+        let stored = lookup::stored_rows(self.work, self.table, self.key, &wanted).await?;
         let stored_keys = self.keys(&stored.values)?;
         let mut copies = HashMap::<&[u8], Vec<(RowId, u32)>>::new();
         for ((key, id), row) in stored_keys.iter().zip(&stored.ids).zip(0..) {
@@ -279,6 +274,9 @@ impl Merge<'_> {
         if !legacy::is_needed(control, None) {
             let (sent, points): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
             let atomic = WriteStatement::new(self.work, self.table).begin().await?;
+            if atomic.spread().map != self.map {
+                return Err(StatementError::CatalogChanged("a partition was split meanwhile".to_owned()).into());
+            }
             return match atomic.end(atomic.insert(WriteMode::default(), sent, Extent::Whole).await).await {
                 Ok(_) => Ok(points.into_iter().flatten().collect()),
                 Err(WriteError::Unwritten(error)) if error.has_only_conflicts() => Ok(BTreeSet::new()),

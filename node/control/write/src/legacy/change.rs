@@ -60,7 +60,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn change(work: Execution<'_>, head: Change) -> Result<StatementOutcome, StatementError> {
     let Execution { control, asked, .. } = work;
     let view = with_named_tables(&work.view_for(&asked.sql), &asked.sql);
-    view.meta.partition_count().ok_or(StatementError::NotReady)?;
+    view.meta.bucket_count().ok_or(StatementError::NotReady)?;
     let name = head.tag();
     if !view.meta.has(Feature::Rewrite) {
         let what = format!("{name} begins with the release that this cluster is being moved to");
@@ -111,7 +111,7 @@ impl<'a> RowChange<'a> {
         view: &ClusterView,
         table: &'a Arc<Table>,
     ) -> Result<Self, StatementError> {
-        let partitions = view.meta.partition_count().ok_or(StatementError::NotReady)?;
+        let partitions = view.meta.bucket_count().ok_or(StatementError::NotReady)?;
         Ok(Self {
             search: Search::new(work, head, view, table),
             partitions,

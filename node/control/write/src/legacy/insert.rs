@@ -44,7 +44,7 @@ impl From<WriteError> for NotWritten {
 pub(crate) async fn insert(work: Execution<'_>, head: Insert) -> Result<RowsAnswer, StatementError> {
     let Execution { control, asked, .. } = work;
     let meta = control.view().meta.clone();
-    let partitions = meta.partition_count().ok_or(StatementError::NotReady)?;
+    let partitions = meta.bucket_count().ok_or(StatementError::NotReady)?;
     let table = work.target(&meta, &head.table)?.clone();
     if asked.call.cut_short {
         IdempotencyRecord::new(work, &table, partitions).check_not_forgotten().await?;

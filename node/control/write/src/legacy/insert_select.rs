@@ -30,7 +30,7 @@ pub(crate) async fn insert(work: Execution<'_>, head: &Insert) -> Result<RowsAns
     let insert = InsertSelect { work, query: &head.rows };
     insert.check_key()?;
     let meta = work.control.view().meta.clone();
-    let partitions = meta.partition_count().ok_or(StatementError::NotReady)?;
+    let partitions = meta.bucket_count().ok_or(StatementError::NotReady)?;
     let table = work.target(&meta, &head.table)?.clone();
     let answer = match insert.positions(&table, head).await {
         Ok(positions) => insert.write_in_parts(Arc::new(table), &positions, None).await?,
@@ -57,7 +57,7 @@ impl InsertSelect<'_> {
 
     /// The number of rows, if an earlier attempt has created this table.
     pub(crate) async fn created_in_parts(&self, table: &Table) -> Result<Option<u64>, StatementError> {
-        let partitions = self.work.control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+        let partitions = self.work.control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
         match IdempotencyRecord::new(self.work, table, partitions).prior_attempt().await? {
             PriorAttempt::Done(rows) => Ok(Some(rows)),
             // Another attempt has created the table, and may still be filling it.
@@ -74,7 +74,7 @@ impl InsertSelect<'_> {
         rows: Option<RecordBatch>,
     ) -> Result<RowsAnswer, StatementError> {
         let Execution { control, asked, .. } = self.work;
-        let partitions = control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+        let partitions = control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
         let mut record = IdempotencyRecord::new(self.work, &table, partitions);
         let stored = self.stored_rows(&table).await?;
         let before = record.prior_attempt().await?;

@@ -89,7 +89,7 @@ impl Load<'_> {
         source: impl Future<Output = Result<Source, StatementError>>,
     ) -> Result<RowsAnswer, StatementError> {
         let Execution { control, asked, .. } = self.work;
-        let partitions = control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+        let partitions = control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
         // Leaders convert these rows if the table is altered, which is only right for a statement that began before.
         let newest = raftduck_cluster::catalog::newest_view(control, asked.deadline).await?;
         if newest.meta.tables.get(&self.table.id).is_some_and(|now| now.is_revised_since(self.table.version)) {

@@ -31,7 +31,7 @@ impl Resolver {
         returning: &mut Returning,
         written: &mut u64,
     ) -> Result<(), StatementError> {
-        let partitions = work.control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+        let partitions = work.control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
         for (slice, rows) in slices(rows, LOOKUP_BYTES).into_iter().enumerate() {
             let (sizes, mut groups) = (row_sizes(&rows), Vec::new());
             for (partition, members) in partitions_of(&rows, &self.table, Spread::of(name, partitions))? {
@@ -57,7 +57,7 @@ impl Resolver {
         let (digest, mut turn) = (asked.digest(), None);
         while !groups.is_empty() {
             let wanted = groups.iter().flat_map(|group| &group.rows).copied().collect();
-            let resolved = self.resolve(work, rows, wanted, groups.iter().map(|group| group.partition).collect());
+            let resolved = self.resolve(work, rows, wanted);
             let Resolved { values, writes } = asked.unless_cancelled(resolved).await??;
             groups.retain(|group| group.rows.iter().any(|row| writes.contains_key(row)));
             let part = |group: &Group| {

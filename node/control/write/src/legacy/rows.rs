@@ -27,7 +27,7 @@ use crate::rows::{SplitResult, Splitter, Target, Write, affects_split};
 
 /// Checks that the rows' primary keys are free. Writes nothing.
 pub async fn probe(control: &Control, table: &Table, rows: &RecordBatch) -> Result<(), WriteError> {
-    let (name, partitions) = (name(None), control.view().meta.partition_count().ok_or(WriteError::NotReady)?);
+    let (name, partitions) = (name(None), control.view().meta.bucket_count().ok_or(WriteError::NotReady)?);
     let chunks = split(rows, table, Spread::of(&name, partitions))?.into_iter();
     let parts: Vec<_> = chunks.map(|chunk| chunk.part_of(&name, BodyDigest(0), table.id)).collect();
     control.router.probe(table, &parts, control.deadline()).await.map_err(WriteError::Unwritten)
@@ -45,7 +45,7 @@ where
     F: Future<Output = SplitResult<E>>,
 {
     let (Write { target, key, digest, meter, deadline, .. }, on_conflict) = (request, mode.on_conflict);
-    let partitions = control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
+    let partitions = control.view().meta.bucket_count().ok_or(WriteError::NotReady)?;
     let name = name(key);
     let spread = Spread::of(home(&name), partitions);
     let read = |table: &Arc<Table>| read(Splitter { table: table.clone(), spread, on_conflict, is_repeatable: true });
@@ -101,6 +101,7 @@ where
         elapsed_ms: meter.elapsed_ms(),
     };
     let written = |DuplicatePart { partition, index, rows, ignored }| WrittenRows {
+        splits: 0,
         partition,
         first: index.0,
         last: index.0,

@@ -24,11 +24,16 @@ pub(super) struct Receipt<'a> {
 
 impl Receipt<'_> {
     /// Takes the parts of a committed transaction, each with its partition and its number of rows.
-    pub(super) async fn store(&self, parts: Vec<((PartitionId, u32), WrittenPart)>) -> Result<(), WriteError> {
+    pub(super) async fn store(
+        &self,
+        parts: Vec<((PartitionId, u32), WrittenPart)>,
+        splits: u32,
+    ) -> Result<(), WriteError> {
         let mut written = BTreeMap::new();
         for ((partition, rows), WrittenPart { stamps: (first, last), slot, ignored, .. }) in parts {
             let (first, last) = (first.row_index(slot), last.row_index(slot));
-            let all = written.entry(partition).or_insert(WrittenRows { partition, first, last, rows: 0, ignored: 0 });
+            let all =
+                written.entry(partition).or_insert(WrittenRows { partition, splits, first, last, rows: 0, ignored: 0 });
             all.last = all.last.max(last);
             all.rows += u64::from(rows.saturating_sub(ignored));
             all.ignored += u64::from(ignored);
@@ -37,8 +42,8 @@ impl Receipt<'_> {
         let expiry = Expiry { key: self.stored_key(), after: limits::KEY_AGE };
         let then = vec![Change { key: self.stored_key(), value }, expiry.change()];
         let transaction = Transaction { request: KeyDigest(rand::random()), then, ..Transaction::default() };
-        let partitions = self.control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
-        let stored = self.control.router.transact(kv::partition_of(self.key, partitions), &transaction, self.deadline);
+        let partitions = self.control.view().meta.bucket_count().ok_or(WriteError::NotReady)?;
+        let stored = self.control.router.transact(kv::bucket_of(self.key, partitions), &transaction, self.deadline);
         stored.await.map(drop).map_err(WriteError::Unwritten)
     }
 

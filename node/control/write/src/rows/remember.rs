@@ -11,7 +11,7 @@ use raftduck_rows::{arrow_schema, batch};
 use raftduck_sql::expression::columns_read;
 use tokio::time::Instant;
 
-use crate::key::spread;
+use crate::key::home_of;
 
 /// Whether a column's values may decide about the partition of a row, or about its size.
 pub(crate) fn affects_split(table: &Table, position: usize) -> bool {
@@ -36,7 +36,7 @@ pub async fn remember(
     deadline: Instant,
 ) -> Result<u64, WriteError> {
     let mut part = Part {
-        partition: spread(control, Some(key))?.home,
+        partition: home_of(control, key)?,
         key: key_digest(table.id, &format!("{key}\0drawn {name}")),
         digest: BodyDigest(number),
         rows: 0,

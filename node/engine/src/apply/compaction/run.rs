@@ -89,7 +89,7 @@ impl Tail<'_> {
         // Any such number of rows bounds the run. Those that DuckDB finds first are about the oldest.
         let bound = format!("SELECT coalesce(max(_idx), 0) FROM (SELECT _idx {rows} LIMIT {most})");
         let bound: u64 = self.connection.query_row(&bound, [], |row| row.get(0))?;
-        let (bytes, stored_rows) = (self.row_bytes(), self.stored_group_rows);
+        let (bytes, stored_rows) = (row_bytes(self.table), self.stored_group_rows);
         let mut groups = self.connection.prepare(&format!(
             "SELECT max(_idx), arg_max(_ord, place), count(*), sum(bytes)::UBIGINT,
                     count(DISTINCT id // {stored_rows}), min(id), max(id)
@@ -102,16 +102,6 @@ impl Tail<'_> {
             Ok(Run { last, rows: row.get(2)?, bytes: row.get(3)?, source_groups: row.get(4)?, rowids })
         })?;
         Ok(groups.collect::<Result<_, _>>()?)
-    }
-
-    /// The SQL for the memory that a row takes. A sum with `+` would nest too deeply for a wide table.
-    fn row_bytes(&self) -> String {
-        let sizes = self.table.columns.iter().enumerate();
-        let sizes =
-            sizes.filter_map(|(place, column)| content_bytes(&physical_column(self.table, place), &column.kind));
-        let sizes: String = sizes.map(|size| format!(", {size}")).collect();
-        let fixed = HIDDEN_BYTES + VALUE_BYTES * self.table.columns.len();
-        format!("list_sum([{fixed}{sizes}])::BIGINT")
     }
 
     fn has_padding(&self, first: RowId, last: RowId) -> Result<bool, Fault> {
@@ -146,6 +136,15 @@ impl Run {
         let source_groups = self.source_groups + next.source_groups;
         Self { last: next.last, rows: self.rows + next.rows, bytes: self.bytes + next.bytes, source_groups, rowids }
     }
+}
+
+/// The SQL for the memory that a row takes. A sum with `+` would nest too deeply for a wide table.
+pub(in crate::apply) fn row_bytes(table: &Table) -> String {
+    let sizes = table.columns.iter().enumerate();
+    let sizes = sizes.filter_map(|(place, column)| content_bytes(&physical_column(table, place), &column.kind));
+    let sizes: String = sizes.map(|size| format!(", {size}")).collect();
+    let fixed = HIDDEN_BYTES + VALUE_BYTES * table.columns.len();
+    format!("list_sum([{fixed}{sizes}])::BIGINT")
 }
 
 /// The SQL for a value's size beyond [`VALUE_BYTES`]. None if it has no more.

@@ -7,6 +7,7 @@ use duckdb::{Connection, params_from_iter};
 use raftduck_model::{PartitionId, RowIds, Slot, Stamp, TableId};
 
 use super::sort_hint::SortHint;
+use crate::apply::aliases::Aliases;
 use crate::apply::conflicts::RowId;
 use crate::apply::insert::{FUNCTION, with_rows};
 use crate::apply::padding::{self, PADDING};
@@ -51,13 +52,27 @@ pub(super) struct TableShape {
 
 impl Deletion {
     /// None if the ids are no spans.
-    pub(super) fn of_spans(table: TableId, part: PartitionId, ids: &RowIds, deleted_by: u64) -> Option<Self> {
+    pub(super) fn of_spans(
+        aliases: &Aliases,
+        table: TableId,
+        part: PartitionId,
+        ids: &RowIds,
+        deleted_by: u64,
+    ) -> Option<Self> {
         let (condition, deleted_by) = (ids.span_condition()?, deleted_by.to_string());
-        Some(Self { table, parts: vec![part], condition, deleted_by, listed: None, rows: ids.rows(), is_spanned: true })
+        Some(Self {
+            table,
+            parts: aliases.labels(part).collect(),
+            condition,
+            deleted_by,
+            listed: None,
+            rows: ids.rows(),
+            is_spanned: true,
+        })
     }
 
     /// The rows are sorted, and each is there once. None without rows.
-    pub(super) fn of_listed(table: TableId, rows: &[ListedRow]) -> Result<Option<Self>, Fault> {
+    pub(super) fn of_listed(aliases: &Aliases, table: TableId, rows: &[ListedRow]) -> Result<Option<Self>, Fault> {
         let mut parts: Vec<_> = rows.iter().map(|(part, ..)| *part).collect();
         parts.dedup();
         let (condition, deleted_by, listed) = match rows {
@@ -69,11 +84,13 @@ impl Deletion {
                 let entries = entry_condition(rows.iter().map(|(_, (index, _), _)| *index).collect(), ranges);
                 let mut condition = format!("({entries}) AND _idx = gone.c1 AND _ord = gone.c2");
                 if parts.len() > 1 {
-                    condition += &format!(" AND (_part & {}::UINTEGER) = gone.c0", !PADDING);
+                    let owner = aliases.owner_sql(&format!("(_part & {}::UINTEGER)", !PADDING));
+                    condition += &format!(" AND {owner} = gone.c0");
                 }
                 (condition, "gone.c3".to_owned(), Some(columns(rows)?))
             }
         };
+        let parts = parts.into_iter().flat_map(|part| aliases.labels(part)).collect();
         Ok(Some(Self { table, parts, condition, deleted_by, listed, rows: rows.len(), is_spanned: false }))
     }
 

@@ -104,7 +104,9 @@ impl Applier {
         is_alone: bool,
     ) -> Result<(), Fault> {
         let listed: Vec<ListedRow> = gone.iter().map(|row| (entry.part, row, 0)).collect();
-        let Some(deletion) = Deletion::of_listed(table, &listed)?.filter(|_| entry.ledger.is_some()) else {
+        let Some(deletion) =
+            Deletion::of_listed(&self.shared.aliases(), table, &listed)?.filter(|_| entry.ledger.is_some())
+        else {
             return Ok(());
         };
         // The table lacks what the transaction's other entries write, so that has to be divided first.

@@ -11,7 +11,7 @@ fn the_first_of_them_makes_their_partition_which_stays_and_is_not_counted() {
     assert_eq!((made.id, made.state, meta.epoch.0), (PartitionId(5), PartitionState::Creating, before.epoch.0 + 1));
     let stores = |partition: &Partition| partition.replicas.iter().map(|replica| replica.store).collect::<Vec<_>>();
     assert_eq!(stores(&made), stores(&meta.partitions[0]));
-    assert_eq!((meta.partition_count(), meta.groups().count()), (before.partition_count(), 6));
+    assert_eq!((meta.bucket_count(), meta.groups().count()), (before.bucket_count(), 6));
     assert_eq!(meta.partition(PartitionId(5)), Some(&made));
 
     raises_the_epoch_once(&mut meta, MetaCommand::PartitionCreated { partition: PartitionId(5) });

@@ -8,6 +8,7 @@ use raftduck_model::kv::{History, KeyEvent, page};
 const TOLD_BYTES: usize = 64 << 10;
 
 /// The keys that a client watches.
+#[derive(Clone)]
 pub struct KeyFilter {
     pub prefix: Bytes,
     /// Whether it watches only the key that equals the prefix.

@@ -28,7 +28,7 @@ async fn a_watch_ends_with_an_error_if_its_partition_returns_to_an_older_state()
     only.change(5, "a/1");
     let streams = Streams::default();
     let begin = async || {
-        let what = (PARTITION, Kind::Keys);
+        let what = ("a", Kind::Keys);
         Watcher::begin(&streams, &control, Caller::Anonymous, what, KeyFilter::prefix("a/"), None).await.unwrap().0
     };
     let mut watcher = begin().await;
@@ -52,7 +52,7 @@ async fn a_recovery_ends_watches_even_if_the_log_is_longer_than_before() {
         known.send_modify(|view| *view = Arc::new(ClusterView { meta, ..ClusterView::clone(view) }));
     };
     of_replica(3);
-    let (streams, what) = (Streams::default(), (PARTITION, Kind::Keys));
+    let (streams, what) = (Streams::default(), ("a", Kind::Keys));
     let (mut watcher, _) =
         Watcher::begin(&streams, &control, Caller::Anonymous, what, KeyFilter::prefix("a/"), None).await.unwrap();
     // When the partition's replicas change, their ids have no gaps.
@@ -71,7 +71,7 @@ async fn a_watcher_that_starts_behind_the_shared_stream_gets_each_change_once() 
         only.change(revision, key);
     }
     let streams = Streams::default();
-    let what = (PARTITION, Kind::Keys);
+    let what = ("a", Kind::Keys);
     let begin =
         async |after| Watcher::begin(&streams, &control, Caller::Anonymous, what, KeyFilter::prefix("a/"), after).await;
     let revisions = |changes: Vec<KeyEvent>| changes.iter().map(|change| change.revision.0).collect::<Vec<_>>();
@@ -94,7 +94,7 @@ async fn a_watcher_that_starts_behind_the_shared_stream_gets_each_change_once() 
 #[tokio::test]
 async fn missing_history_is_reported_however_short_the_timeout_of_each_call_is() {
     let (_only, control) = cluster().await;
-    let mut changes = Changes::new(control, PARTITION, Bytes::new(), Some(0));
+    let mut changes = Changes::new(control, (PARTITION, 0), Bytes::new(), Some(0));
     let told = async {
         loop {
             match changes.next(Some(Instant::now() + PAUSE / 5)).await {

@@ -75,7 +75,15 @@ impl Kind {
 #[derive(Clone, Default)]
 pub struct Streams(Arc<Mutex<HashMap<Watched, Weak<Shared>>>>);
 
-type Watched = (PartitionId, Kind);
+/// A partition and its generation.
+type Place = (PartitionId, u32);
+type Watched = (Place, Kind);
+
+fn place_of(control: &Control, name: &str) -> Place {
+    let map = control.router.map();
+    let partition = map.of_name(name);
+    (partition, map.generation(partition))
+}
 
 /// A stream of one partition's changes. It ends when its last watcher is dropped.
 pub struct Shared {
@@ -104,8 +112,8 @@ impl Streams {
 /// Reads a partition's changes as fast as they arrive, until it is unknown which change comes next. Watchers notice the
 /// end when `publish` is dropped, and new watchers start another stream.
 async fn follow(control: Arc<Control>, what: Watched, streams: Streams, publish: watch::Sender<Option<RecentChanges>>) {
-    let (partition, kind) = what;
-    let mut changes = Changes::new(control, partition, kind.prefix(), None);
+    let (place, kind) = what;
+    let mut changes = Changes::new(control, place, kind.prefix(), None);
     while let Ok(told) = changes.next(None).await {
         let (upto, told) = (LogIndex(told.revision), kind.notifications(told.changes));
         let share = share(streams.0.lock().len());
@@ -125,7 +133,10 @@ fn share(streams: usize) -> usize {
 pub struct Watcher {
     control: Arc<Control>,
     caller: Caller,
-    partition: PartitionId,
+    streams: Streams,
+    /// It decides the keys' partition.
+    name: String,
+    place: Place,
     kind: Kind,
     keys: KeyFilter,
     /// All changes up to this revision were returned.
@@ -149,15 +160,17 @@ impl Watcher {
         streams: &Streams,
         control: &Arc<Control>,
         caller: Caller,
-        (partition, kind): Watched,
+        (name, kind): (&str, Kind),
         keys: KeyFilter,
         behind: Option<u64>,
     ) -> Result<(Self, Vec<KeyEvent>), Problem> {
         let deadline = control.deadline();
-        let (control, shared) = (control.clone(), streams.get(control, (partition, kind)));
+        let (place, streams, name) = (place_of(control, name), streams.clone(), name.to_owned());
+        let (control, shared) = (control.clone(), streams.get(control, (place, kind)));
         let recent = shared.recent.clone();
         let (after, alone, asked) = (LogIndex(0), None, None);
-        let mut watcher = Self { control, caller, partition, kind, keys, after, shared, recent, alone, asked };
+        let mut watcher =
+            Self { control, caller, streams, name, place, kind, keys, after, shared, recent, alone, asked };
         // A replica confirms the newest revision, so that no change is returned that was acknowledged before the watch.
         let now = watcher.changes(None).next(Some(deadline)).await?.revision;
         if let Some(ahead) = behind.filter(|behind| *behind > now) {
@@ -181,6 +194,21 @@ impl Watcher {
     /// # Errors
     /// If they are in no replica's history.
     pub async fn next(&mut self) -> Result<Vec<KeyEvent>, Problem> {
+        loop {
+            match self.next_in_place().await {
+                Err(_) if place_of(&self.control, &self.name) != self.place => {
+                    // Both halves of a partition go on with its revisions, and have its history.
+                    (self.place, self.asked) = (place_of(&self.control, &self.name), None);
+                    self.shared = self.streams.get(&self.control, (self.place, self.kind));
+                    self.recent = self.shared.recent.clone();
+                    let _ = timeout_at(self.control.deadline(), self.recent.wait_for(Option::is_some)).await;
+                }
+                changes => return changes,
+            }
+        }
+    }
+
+    async fn next_in_place(&mut self) -> Result<Vec<KeyEvent>, Problem> {
         self.alone = None;
         let until = Instant::now() + QUIET_TIME;
         loop {
@@ -232,7 +260,7 @@ impl Watcher {
     }
 
     fn changes(&self, after: Option<u64>) -> Changes {
-        Changes::new(self.control.clone(), self.partition, self.keys.prefix.clone(), after)
+        Changes::new(self.control.clone(), self.place, self.keys.prefix.clone(), after)
     }
 }
 

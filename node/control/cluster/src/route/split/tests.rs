@@ -1,8 +1,10 @@
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use arrow::array::{Int64Array, StringArray};
 use arrow::compute::concat_batches;
 use proptest::prelude::*;
+use raftduck_model::hash::partition_of;
 use raftduck_model::{ColumnType, Distribution, TableId};
 use raftduck_rows::batch::decode;
 

@@ -10,7 +10,7 @@ use arrow::compute::concat_batches;
 use bytes::Bytes;
 use raftduck_model::ident::quote;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{Column, PartitionId, Table};
+use raftduck_model::{Column, PartitionId, Partitioning, Table};
 use raftduck_query::error::internal;
 use raftduck_query::gather::{next_rows, reserve};
 use raftduck_query::names::with_named_tables;
@@ -19,6 +19,7 @@ use raftduck_query::ship::local::{encode_local, local_table};
 use raftduck_query::{Execution, StatementError, StatementRequest, hidden_columns};
 use raftduck_rows::arrow_schema;
 use raftduck_rows::batch::value_bytes;
+use raftduck_rows::keys::rows_by_hash;
 use raftduck_wire::http::Consistency;
 use raftduck_wire::proto::store::GivenTable;
 use tokio::time::sleep;
@@ -31,15 +32,14 @@ pub(crate) const LOOKUP_BYTES: usize = 4 << 20;
 /// The pause before stores are asked again for partitions that none could answer for.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The rows of these partitions that equal one of `rows` in the columns at the positions `key`. NULLs are equal.
+/// The rows that equal one of `rows` in the columns at the positions `key`. NULLs are equal.
 pub(crate) async fn stored_rows(
     work: Execution<'_>,
     table: &Arc<Table>,
     key: &[usize],
     rows: &RecordBatch,
-    partitions: &BTreeSet<PartitionId>,
 ) -> Result<FoundRows, StatementError> {
-    rows_with_keys(work, table, key, rows.project(key).map_err(internal)?, partitions).await
+    rows_with_keys(work, table, key, rows.project(key).map_err(internal)?).await
 }
 
 /// The same for `keys` that have only these columns.
@@ -48,10 +48,9 @@ pub(crate) async fn rows_with_keys(
     table: &Arc<Table>,
     key: &[usize],
     keys: RecordBatch,
-    partitions: &BTreeSet<PartitionId>,
 ) -> Result<FoundRows, StatementError> {
     let names = HIDDEN_COLUMNS.into_iter().chain(table.columns.iter().map(|column| column.name.as_str())).collect();
-    FoundRows::read(matches(work, table, key, keys, names, partitions).await?, table).await
+    FoundRows::read(matches(work, table, key, keys, names).await?, table).await
 }
 
 /// The key of each row that has one of `keys`, which have only the columns at the positions `key`.
@@ -63,15 +62,21 @@ pub(crate) async fn stored_keys(
 ) -> Result<RecordBatch, StatementError> {
     let shape = local_table(key.iter().filter_map(|position| table.columns.get(*position)));
     let names = shape.columns.iter().map(|column| column.name.as_str()).collect();
-    let found = matches(work, table, key, keys.clone(), names, &all_partitions(work, table)).await?;
+    let found = matches(work, table, key, keys.clone(), names).await?;
     let found = found.iter().map(|rows| conform(rows, &shape)).collect::<Result<Vec<_>, _>>()?;
     concat_batches(&arrow_schema::of_table(&shape), &found).map_err(internal)
 }
 
-pub(crate) fn all_partitions(work: Execution<'_>, table: &Table) -> BTreeSet<PartitionId> {
-    let meta = work.control.view().meta.clone();
-    let ids = meta.all_partitions().map(|partition| partition.id);
-    ids.filter(|id| meta.is_everywhere(id.group()) == table.is_replicated()).collect()
+/// The partitions that may have rows with these keys.
+fn partitions_with(table: &Table, key: &[usize], keys: &RecordBatch, map: Partitioning) -> BTreeSet<PartitionId> {
+    if table.is_replicated() {
+        return BTreeSet::from([map.replicated()]);
+    }
+    let hashed = || {
+        let values = keys.column(key.iter().position(|position| Some(*position) == table.key())?);
+        rows_by_hash(&arrow_schema::conform(values, &table.key_column()?.kind).ok()?, map)
+    };
+    hashed().map_or_else(|| map.partitions().collect(), |rows| rows.into_keys().collect())
 }
 
 async fn matches(
@@ -80,12 +85,24 @@ async fn matches(
     key: &[usize],
     rows: RecordBatch,
     columns: Vec<&str>,
-    partitions: &BTreeSet<PartitionId>,
 ) -> Result<Vec<RecordBatch>, StatementError> {
     if rows.num_rows() == 0 {
         return Ok(Vec::new());
     }
-    let asked = StatementRequest { consistency: Consistency::Linearizable, ..work.asked.clone() };
+    let by_map = |map| matches_by(work, map, table, key, &rows, &columns);
+    work.control.router.across_splits(work.asked.deadline, by_map).await
+}
+
+async fn matches_by(
+    work: Execution<'_>,
+    map: Partitioning,
+    table: &Table,
+    key: &[usize],
+    rows: &RecordBatch,
+    columns: &[&str],
+) -> Result<Vec<RecordBatch>, StatementError> {
+    let (mut left, mut found) = (partitions_with(table, key, rows, map), Vec::new());
+    let asked = StatementRequest { consistency: Consistency::Linearizable, splits: map.splits, ..work.asked.clone() };
     let work = Execution { asked: &asked, ..work };
     let (_, exposed) = hidden_columns::expose(&with_named_tables(&work.control.view(), ""), table);
     let keys = local_table(key.iter().filter_map(|position| table.columns.get(*position)));
@@ -95,14 +112,13 @@ async fn matches(
         format!("(stored.{0} {operator} wanted.{0})", quote(&column.name))
     };
     let same_key = keys.columns.iter().zip(rows.columns()).map(equal).collect::<Vec<_>>().join(" AND ");
-    let names = columns.into_iter().map(quote).collect::<Vec<_>>().join(", ");
+    let names = columns.iter().copied().map(quote).collect::<Vec<_>>().join(", ");
     let (from, wanted) = (quote(&exposed.name), quote(&keys.name));
     let sql = format!("SELECT {names} FROM {from} AS stored SEMI JOIN {wanted} AS wanted ON {same_key}");
     let rows = vec![encode_local(rows.columns(), &keys)?];
     let given = [GivenTable { table: serde_json::to_vec(&keys).map_err(internal)?.into(), rows, id: Bytes::new() }];
     let quarantine = QuarantineHandle::new(work.statements.quarantine.clone(), asked.digest());
 
-    let (mut left, mut found) = (partitions.clone(), Vec::new());
     loop {
         for held in Holdings::of(&work.control.view(), table.id.0 as usize).list() {
             let partitions: Vec<PartitionId> = held.partitions.intersection(&left).copied().collect();
@@ -133,6 +149,9 @@ async fn matches(
                     reserve(&asked, found.iter().map(value_bytes).sum())?;
                     left = &left - &held.partitions;
                 }
+                // The new map is on its way.
+                Err(StoreRefusal::Final(StatementError::CatalogChanged(_)))
+                    if work.control.view().meta.growth.is_cutting => {}
                 Err(StoreRefusal::Final(error)) if !matches!(error, StatementError::NoQuorum(_)) => return Err(error),
                 Err(_) => {}
             }

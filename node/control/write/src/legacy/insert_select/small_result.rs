@@ -123,7 +123,7 @@ impl InsertSelect<'_> {
         stored: Bytes,
     ) -> Result<RowsAnswer, StatementError> {
         let Execution { control, asked, .. } = self.work;
-        let partitions = control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+        let partitions = control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
         let name = self.name_of(&stored);
         let asks = self.announcement(table, &name, &Bytes::new()).into_iter();
         let asks = asks.map(|ask| control.router.append(table, vec![ask], Order::AtOnce, asked.deadline));

@@ -17,7 +17,7 @@ impl InsertSelect<'_> {
     /// of them.
     pub(crate) async fn stream(&self, table: Arc<Table>, positions: &[usize]) -> Result<RowsAnswer, StatementError> {
         let (work, asked) = (self.work, self.work.asked);
-        let partitions = work.control.view().meta.partition_count().ok_or(StatementError::NotReady)?;
+        let partitions = work.control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
         let mut record = IdempotencyRecord::new(work, &table, partitions);
         record.begin().await?;
         self.announce(&table, &asked.name).await?;

@@ -39,7 +39,7 @@ pub(super) struct KeyedRequest<'a> {
 impl<'a> KeyedRequest<'a> {
     /// A request that only asks about the key.
     fn without_body(control: &'a Control, key: &'a str, deadline: Instant) -> Result<Self, WriteError> {
-        let partitions = control.view().meta.partition_count().ok_or(WriteError::NotReady)?;
+        let partitions = control.view().meta.bucket_count().ok_or(WriteError::NotReady)?;
         let home = Spread::of(home(&name(Some(key))), partitions).home;
         Ok(Self { control, home, key, body: BodyDigest(0), deadline })
     }

@@ -58,7 +58,7 @@ impl Job {
     }
 
     fn record(&self) -> IdempotencyRecord<'_> {
-        let partitions = self.control.view().meta.partition_count().unwrap();
+        let partitions = self.control.view().meta.bucket_count().unwrap();
         IdempotencyRecord::new(self.insert().work, &self.table, partitions)
     }
 

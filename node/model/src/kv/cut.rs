@@ -1,0 +1,88 @@
+//! Divides a partition's keys at a split. All releases have to decide in the same way.
+
+use bytes::Bytes;
+
+use super::{
+    Changes, Expiry, HOME_RECORDS, KeyValues, LEDGER, QUEUES, SYSTEM_PREFIX, VersionedValue, is_gateway_state, lease,
+};
+use crate::ids::LogIndex;
+use crate::partitioning::{Split, name_hash};
+
+/// The cuts in a partition's log, and in its ancestors' before it began: each split's number with its entry.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Lineage(Vec<(u32, LogIndex)>);
+
+impl Lineage {
+    /// It is among the ledger's keys, which no backup has and nobody watches.
+    pub const KEY: &'static [u8] = &[LEDGER[0], LEDGER[1], b's'];
+
+    /// From the value of [`Self::KEY`].
+    pub fn decode(stored: Option<VersionedValue>) -> Self {
+        Self(stored.and_then(|stored| postcard::from_bytes(&stored.value).ok()).unwrap_or_default())
+    }
+
+    /// See [`crate::Partitioning::generation`].
+    pub fn generation(&self) -> u32 {
+        self.0.last().map_or(0, |(number, _)| *number)
+    }
+
+    /// The entry from which on the map after so many splits is wrong for the partition.
+    pub fn cut_after(&self, splits: u32) -> Option<LogIndex> {
+        self.0.iter().find(|(number, _)| *number > splits).map(|(_, index)| *index)
+    }
+}
+
+/// What a cut changes. Values keep their revisions.
+pub struct Cut {
+    pub parent: Changes,
+    pub child: Changes,
+}
+
+enum Owner<'a> {
+    /// The partition of this name.
+    Name(&'a [u8]),
+    Parent,
+    Both,
+}
+
+fn owner(key: &[u8]) -> Owner<'_> {
+    if key.first() != Some(&SYSTEM_PREFIX) {
+        Owner::Name(key)
+    } else if let Some(other) = key.strip_prefix(Expiry::PREFIX).or_else(|| lease::linked_from(key)) {
+        owner(other)
+    } else if let Some([_kind, rest @ ..]) = key.strip_prefix(&QUEUES) {
+        Owner::Name(rest.split(|byte| *byte == 0).next().unwrap_or(rest))
+    } else if is_gateway_state(key) || key.starts_with(&HOME_RECORDS) {
+        Owner::Parent
+    } else {
+        Owner::Both
+    }
+}
+
+impl KeyValues {
+    pub fn lineage(&self) -> Lineage {
+        Lineage::decode(self.get(Lineage::KEY).cloned())
+    }
+
+    /// The effect of the cut at this entry. None if it is a repetition.
+    pub fn cut(&self, split: Split, index: LogIndex) -> Option<Cut> {
+        let Lineage(mut cuts) = Some(self.lineage()).filter(|lineage| lineage.generation() < split.number)?;
+        let (mut parent, mut child) = (Changes::new(), Changes::new());
+        for (key, stored) in &self.keys {
+            match owner(key) {
+                Owner::Name(name) if split.moves(name_hash(&String::from_utf8_lossy(name))) => {
+                    parent.insert(key.clone(), (index, None));
+                }
+                Owner::Name(_) | Owner::Parent => continue,
+                Owner::Both => {}
+            }
+            child.insert(key.clone(), (stored.revision, Some(stored.value.clone())));
+        }
+        cuts.push((split.number, index));
+        let lineage = postcard::to_allocvec(&cuts).ok().map(Bytes::from);
+        for changes in [&mut parent, &mut child] {
+            changes.insert(Bytes::from_static(Lineage::KEY), (index, lineage.clone()));
+        }
+        Some(Cut { parent, child })
+    }
+}

@@ -1,0 +1,106 @@
+//! Prepares the splits of this store's partitions, one at a time, and makes the cuts of those that it leads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftduck_model::meta::{Meta, MetaCommand};
+use raftduck_model::placement::SplitReport;
+use raftduck_model::{LogThrottle, Split};
+use raftduck_wire::http::Space;
+use tokio::time::{Instant, timeout};
+
+use crate::local_replica::LocalReplica;
+use crate::member::Member;
+use crate::rows::PartitionRows;
+use crate::splits::has_all_cuts;
+use crate::watch::Watch;
+
+/// How often new rows are divided while a split waits for its cut. The cut has to divide the rest.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How often the size of the partitions is looked at.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// After this time, the work on a split stops for a look at the map and the volume.
+const SLICE: Duration = Duration::from_secs(5);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(50);
+
+pub(crate) async fn run(member: Arc<Member>) {
+    tokio::join!(prepare_splits(&member), make_cuts(&member));
+}
+
+async fn prepare_splits(member: &Member) {
+    let (mut watch, mut notice) = (Watch::start(member), LogThrottle::default());
+    loop {
+        let meta = watch.latest();
+        let bytes = member.rows.stored_bytes() / partitions_here(member).max(1);
+        let is_oversized = meta.growth.max_bytes.is_some_and(|most| bytes > most);
+        let mut report = SplitReport {
+            oversized_at: if is_oversized { meta.partitions.len() as u32 } else { 0 },
+            ..SplitReport::default()
+        };
+        let mut pause = if meta.pending_splits().next().is_some() { INTERVAL } else { IDLE_INTERVAL };
+        if let Some((split, rows)) = next_split(member, &meta).and_then(|(split, local)| Some((split, local.rows?))) {
+            report.lacks_room =
+                *member.space.borrow() != Space::Enough || member.free_bytes().await.is_some_and(|free| free < bytes);
+            let prepare = async {
+                if report.lacks_room {
+                    return Err("the volume has no room for a second copy of its rows: add space or workers".to_owned());
+                }
+                rows.prepare_split(split).await.map_err(|error| error.to_string())
+            };
+            match timeout(SLICE, prepare).await {
+                Ok(Ok(())) => report.prepared = split.number,
+                Ok(Err(reason)) if notice.is_due(&reason, Instant::now().into_std()) => {
+                    tracing::warn!(partition = %split.parent, reason, "a partition waits for its split");
+                }
+                Ok(Err(_)) => {}
+                Err(_) => pause = Duration::ZERO,
+            }
+        }
+        if std::mem::replace(&mut *member.split_report.lock(), report) != report {
+            member.groups_changed.send_replace(());
+        }
+        watch.changed(Some(pause)).await;
+    }
+}
+
+/// Those that are being added or removed have rows too.
+fn partitions_here(member: &Member) -> u64 {
+    member.registry.all().iter().filter(|(group, _)| group.partition().is_some()).count() as u64
+}
+
+/// The first split of a partition that this store has, if its replica is ready for it.
+fn next_split(member: &Member, meta: &Meta) -> Option<(Split, LocalReplica)> {
+    let split = meta.pending_splits().find(|split| meta.replica_on(split.parent.group(), member.store).is_some())?;
+    let local = member.group(split.parent.group())?;
+    (local.group.applied().is_some() && local.is_current() && has_all_cuts(meta, &local)).then_some((split, local))
+}
+
+async fn make_cuts(member: &Member) {
+    let mut watch = Watch::start(member);
+    loop {
+        let meta = watch.latest();
+        let led =
+            next_split(member, &meta).filter(|(split, local)| meta.open_split() == Some(*split) && local.is_ready());
+        if let Some((split, local)) = &led {
+            cut(member, local, *split).await;
+        }
+        watch.changed(meta.growth.is_cutting.then_some(RETRY)).await;
+    }
+}
+
+/// One attempt. The log and the map show what is left for the next.
+async fn cut(member: &Member, local: &LocalReplica, split: Split) -> Option<()> {
+    if local.lineage().generation() < split.number {
+        // Writes pause from the proposal until the cut is applied, so all that can be done is done before.
+        local.rows.as_ref()?.prepare_split(split).await.ok()?;
+        let mut proposal = local.leadership().filter(|leadership| leadership.generation() < split.number)?.cut(split);
+        timeout(PROPOSAL_TIMEOUT, proposal.committed()).await.ok()?.ok()?;
+        proposal.applied().await.ok()?;
+    }
+    let index = local.lineage().cut_after(split.number - 1)?;
+    let report = MetaCommand::EndCut { split: split.number, index };
+    member.propose_meta(&report, Instant::now() + PROPOSAL_TIMEOUT).await.ok()?.ok()?;
+    tracing::info!(parent = %split.parent, child = %split.child, %index, "a partition has split");
+    Some(())
+}
