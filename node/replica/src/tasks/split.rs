@@ -7,7 +7,7 @@ use raftduck_model::meta::{Meta, MetaCommand};
 use raftduck_model::placement::SplitReport;
 use raftduck_model::{LogThrottle, Split};
 use raftduck_wire::http::Space;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
@@ -17,10 +17,9 @@ use crate::watch::Watch;
 
 /// How often new rows are divided while a split waits for its cut. The cut has to divide the rest.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// How often the size of the partitions is looked at.
+/// How often the size of the partitions and the room on the volume are looked at.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// After this time, the work on a split stops for a look at the map and the volume.
-const SLICE: Duration = Duration::from_secs(5);
+
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -40,27 +39,47 @@ async fn prepare_splits(member: &Member) {
         };
         let mut pause = if meta.pending_splits().next().is_some() { INTERVAL } else { IDLE_INTERVAL };
         if let Some((split, rows)) = next_split(member, &meta).and_then(|(split, local)| Some((split, local.rows?))) {
-            report.lacks_room =
-                *member.space.borrow() != Space::Enough || member.free_bytes().await.is_some_and(|free| free < bytes);
+            report.lacks_room = lacks_room(member, bytes).await;
             let prepare = async {
                 if report.lacks_room {
                     return Err("the volume has no room for a second copy of its rows: add space or workers".to_owned());
                 }
                 rows.prepare_split(split).await.map_err(|error| error.to_string())
             };
-            match timeout(SLICE, prepare).await {
-                Ok(Ok(())) => report.prepared = split.number,
-                Ok(Err(reason)) if notice.is_due(&reason, Instant::now().into_std()) => {
+            // There is no time limit: on a busy store, attempts that began anew would never reach the last table.
+            let prepared = tokio::select! {
+                biased;
+                prepared = prepare => Some(prepared),
+                () = called_off(member, split, bytes) => None,
+            };
+            match prepared {
+                Some(Ok(())) => report.prepared = split.number,
+                Some(Err(reason)) if notice.is_due(&reason, Instant::now().into_std()) => {
                     tracing::warn!(partition = %split.parent, reason, "a partition waits for its split");
                 }
-                Ok(Err(_)) => {}
-                Err(_) => pause = Duration::ZERO,
+                Some(Err(_)) => {}
+                None => pause = Duration::ZERO,
             }
         }
         if std::mem::replace(&mut *member.split_report.lock(), report) != report {
             member.groups_changed.send_replace(());
         }
         watch.changed(Some(pause)).await;
+    }
+}
+
+async fn lacks_room(member: &Member, bytes: u64) -> bool {
+    *member.space.borrow() != Space::Enough || member.free_bytes().await.is_some_and(|free| free < bytes)
+}
+
+/// Returns once the split is no longer this store's next one, or the volume has less than `bytes` free.
+async fn called_off(member: &Member, split: Split, bytes: u64) {
+    loop {
+        sleep(IDLE_INTERVAL).await;
+        let is_next = next_split(member, &Watch::start(member).latest()).is_some_and(|(next, _)| next == split);
+        if !is_next || lacks_room(member, bytes).await {
+            return;
+        }
     }
 }
 
