@@ -12,12 +12,13 @@ use raftduck_model::hash::{KeyValue, body_digest, key_digest, key_hash, partitio
 use raftduck_model::ids::{ClusterId, LogTime};
 use raftduck_model::kv::{self, Compare, Expected, Transaction};
 use raftduck_model::meta::{
-    Change, Growth, PartitionTarget, SplitRecord, Location, Meta, MetaCommand, MetaError, MetaReply, Partition, PartitionState, RecoveredPartition, Recovery,
-    Replica, StoreInfo,
+    Change, Growth, Location, Meta, MetaCommand, MetaError, MetaReply, Partition, PartitionState, PartitionTarget,
+    RecoveredPartition, Recovery, Replica, SplitRecord, StoreInfo,
 };
 use raftduck_model::{
     Append, BodyDigest, Column, Command, CommandBody, Distribution, Epoch, GroupId, KeyDigest, LogId, LogIndex,
-    OnConflict, Part, Partitioning, Split, PartitionId, ReplicaId, Rewrite, RowIds, SchemaVersion, StoreId, Table, TableId,
+    OnConflict, Part, PartitionId, Partitioning, ReplicaId, Rewrite, RowIds, SchemaVersion, Split, StoreId, Table,
+    TableId,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -100,7 +101,10 @@ fn commands() -> Vec<(Command, &'static str)> {
         (command(CommandBody::Rewrite(rewrite())), include_str!("golden/rewrite.hex")),
         (command(CommandBody::Upsert(rewrite(), OnConflict::Ignore)), include_str!("golden/upsert.hex")),
         (command(CommandBody::Maintenance(transaction())), include_str!("golden/upkeep.hex")),
-(command(CommandBody::Cut(Split { number: 4, parent: PartitionId(1), child: PartitionId(8), bit: 1 })), include_str!("golden/cut.hex")),
+        (
+            command(CommandBody::Cut(Split { number: 4, parent: PartitionId(1), child: PartitionId(8), bit: 1 })),
+            include_str!("golden/cut.hex"),
+        ),
     ]
 }
 

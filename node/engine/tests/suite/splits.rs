@@ -24,7 +24,8 @@ async fn replicas_have_the_same_halves_however_far_they_were_prepared() {
     let (_copy, copied) = moved(&prepared).await;
 
     let all: Vec<i64> = (100..3_005).chain(5_000..5_500).chain(6_000..6_007).chain(9_000..9_050).collect();
-    let halves: (Vec<i64>, Vec<i64>) = all.iter().partition(|key| SPLIT.moves(key_hash(KeyValue::Integer((**key).into()))));
+    let halves: (Vec<i64>, Vec<i64>) =
+        all.iter().partition(|key| SPLIT.moves(key_hash(KeyValue::Integer((**key).into()))));
     for store in [&unprepared, &prepared, &copied] {
         let change = rewrite(part(77, &rows(9_000, 50)), (0..100).map(|place| (6, place)).collect());
         apply(store, 1, 11, command(12, change)).await;
