@@ -3,5 +3,6 @@
 
 pub mod database;
 pub mod operator;
+pub mod process;
 pub mod shell;
 pub mod wait;

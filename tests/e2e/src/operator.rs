@@ -76,14 +76,7 @@ pub async fn changes(kube: &Client) -> Result<u64> {
 /// backoff.
 pub async fn kill(kube: &Client) -> Result<()> {
     let (name, uid) = pod(kube).await?;
-    // The process is in the pod's cgroup. The pod's other process only holds the network namespace.
-    let processes = std::fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    let ours = |id: &String| {
-        let read = |what: &str| std::fs::read_to_string(format!("/proc/{id}/{what}")).unwrap_or_default();
-        read("cgroup").contains(&uid) && read("comm").starts_with("raftduck")
-    };
-    let process = processes.filter(ours).find(|id| id.parse::<u32>().is_ok()).context("no process of the operator")?;
-    run("kill", &["-9", &process]).await?;
+    crate::process::kill(&uid).await?;
     Api::<Pod>::namespaced(kube.clone(), NAMESPACE).delete(&name, &DeleteParams::default()).await?;
     Ok(())
 }

@@ -130,6 +130,14 @@ enum Task {
     Demo,
     /// Creates a Kubernetes cluster and runs the end-to-end tests on it (tests/e2e/run lists the requirements).
     E2e(Arguments),
+    /// Runs a steady load on Kubernetes through faults, splits, upgrades and restores, and plots what the pods use.
+    Soak {
+        #[arg(long, default_value_t = 60)]
+        minutes: u32,
+        /// Where the plots go.
+        #[arg(long, default_value = "/var/tmp/raftduck-soak.html")]
+        page: PathBuf,
+    },
     /// Tests compose.yaml and the image with Docker.
     Compose,
     /// Runs the clients of docs/examples against a cluster (needs Python, Node and Go).
@@ -288,6 +296,10 @@ fn main() -> Result<()> {
         Task::Console { check } => console::console(check),
         Task::Charts { check } => run::CommandLine::new("charts/render").args(check.then_some("--check")).run(),
         Task::Alerts => run::CommandLine::new("charts/check-alerts").run(),
+        Task::Soak { minutes, page } => {
+            let soak = run::CommandLine::new(E2E_SCRIPT).args(["--soak"]).env("SOAK_MINUTES", minutes.to_string());
+            soak.env("SOAK_PAGE", std::path::absolute(page)?).run()
+        }
         Task::Chaos(arguments) => run_real_processes("chaos", arguments),
         Task::Rows(arguments) => run_real_processes("rows", arguments),
         Task::Scale(arguments) => run_real_processes("scale", arguments),

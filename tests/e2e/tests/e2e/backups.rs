@@ -12,12 +12,12 @@ use raftduck_wire::client::KeyIs;
 use raftduck_wire::http::SqlRequest;
 use serde_json::{Value, json};
 
-const CLAIM: &str = "backups";
+pub(crate) const CLAIM: &str = "backups";
 const RESTORED: &str = "e2e-restore";
 const TOTALS: &str = "SELECT totals FROM summary";
 
 /// A cluster with the location `safe`, whose pods run as a user that the image does not know, as on OpenShift.
-async fn create(namespace: &str, mut spec: Value, volume: Option<&str>) -> Result<Database> {
+pub(crate) async fn create(namespace: &str, mut spec: Value, volume: Option<&str>) -> Result<Database> {
     let pod = json!({"labels": {"team": "data"}, "securityContext": {
         "runAsNonRoot": true, "runAsUser": 23456, "fsGroup": 23456, "seccompProfile": {"type": "RuntimeDefault"},
     }});
@@ -36,6 +36,24 @@ async fn create(namespace: &str, mut spec: Value, volume: Option<&str>) -> Resul
     // The nodes learn of the Service's endpoints a moment later.
     until("the Service answers", async || database.ask("SELECT 1").await.ok()).await?;
     Ok(database)
+}
+
+/// Waits until the archive has all that was written so far. Returns the `spec.bootstrap` that restores it.
+pub(crate) async fn spec_to_restore(database: &Database) -> Result<Value> {
+    let client = database.client().await?;
+    // A round that ends after the writes may have begun before them, but the one after it has not.
+    let mut passed = Timestamp::now();
+    for round in 0..2 {
+        client.put("round", round.to_string(), KeyIs::Anything).await?;
+        passed = until("the archive has another restore point", async || {
+            let last: Timestamp = client.cluster().await.ok()?.archive?.restorable_to?.parse().ok()?;
+            (last > passed).then_some(last)
+        })
+        .await?;
+    }
+    let archive = database.resources().get(NAME).await?.status.and_then(|status| status.backup?.archive);
+    let restore = json!({"location": "safe", "backup": archive.context("the status names no archive")?});
+    Ok(json!({"restore": restore}))
 }
 
 /// Deletes the namespace, and reserves the volume with the backups for a claim in [`RESTORED`]. Returns its name.
@@ -76,21 +94,10 @@ async fn a_deleted_namespace_is_restored_into_a_larger_cluster() -> Result<()> {
     let totals = database.ask(TOTALS).await?;
     ensure!(totals == "5000 12497500 city6", "{totals}");
 
-    // A round that ends after the writes may have begun before them, but the one after it has not.
-    let mut passed = Timestamp::now();
-    for round in 0..2 {
-        client.put("round", round.to_string(), KeyIs::Anything).await?;
-        passed = until("the archive has another restore point", async || {
-            let last: Timestamp = client.cluster().await.ok()?.archive?.restorable_to?.parse().ok()?;
-            (last > passed).then_some(last)
-        })
-        .await?;
-    }
-    let archive = database.resources().get(NAME).await?.status.and_then(|status| status.backup?.archive);
-    let restore = json!({"location": "safe", "backup": archive.context("the status names no archive")?});
+    let bootstrap = spec_to_restore(&database).await?;
     let volume = lose_all_but_the_backups(database).await?;
 
-    let database = create(RESTORED, json!({"partitions": 5, "bootstrap": {"restore": restore}}), Some(&volume)).await?;
+    let database = create(RESTORED, json!({"partitions": 5, "bootstrap": bootstrap}), Some(&volume)).await?;
     println!("{}", database.condition("Restored", true).await.context("it serves, and is not restored")?);
     ensure!(database.ask(TOTALS).await? == totals, "the rows differ");
     ensure!(database.client().await?.value("owner").await?.is_some_and(|(value, _)| value == "data"), "a key is lost");

@@ -18,7 +18,7 @@ use serde_json::json;
 const GONE: Duration = Duration::from_secs(300);
 
 /// Waits until the node's condition `Ready` has this status.
-async fn wait_for_node(database: &Database, name: &str, ready: &str) -> Result<()> {
+pub(crate) async fn wait_for_node(database: &Database, name: &str, ready: &str) -> Result<()> {
     let nodes = Api::<Node>::all(database.kube.clone());
     until(&format!("{name} is {ready}"), async || {
         let conditions = nodes.get(name).await.ok()?.status?.conditions?;

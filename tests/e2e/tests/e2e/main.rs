@@ -5,4 +5,5 @@ mod backups;
 mod faults;
 mod kills;
 mod lifecycle;
+mod soak;
 mod upgrades;
