@@ -147,7 +147,6 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     // If all stores are killed, they may forget changes that a watcher has yet to see.
     let counted = run.counters.stop().await;
     run.fault(Fault::KillAll).await.with_context(|| run.cluster.logs())?;
-    run.balance_leaders().await.with_context(|| run.cluster.logs())?;
 
     let Run {
         cluster,
@@ -186,6 +185,8 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     failures.unless(transfers != Some(0), || "no transfer was acknowledged".to_owned());
     let probed = failures.of(probe.check(&client).await).unwrap_or_default();
     let conversions = failures.of(alterations.stop_and_verify(&cluster).await).unwrap_or_default();
+    failures.of(cluster.wait_for_balanced_leaders().await.with_context(|| cluster.logs()));
+    failures.unless(!gaps.is_empty(), || "no fault has met a leader".to_owned());
     for table in ["load", "probe", "updated", "registers", "large"] {
         failures.of(check::replicas_are_equal(&cluster, table).await);
     }
@@ -323,7 +324,7 @@ impl Run {
         self.load.wait_for_rows(enough, "enough rows are acknowledged between two faults", 2 * TIMEOUT).await?;
         self.cluster.wait_ready().await?;
         // Killing a worker that leads nothing would test nothing.
-        self.balance_leaders().await?;
+        self.balance_leaders().await;
         self.add_column().await?;
         let before = self.cluster.status().await?;
         let partitions = affected_partitions(&self.cluster, fault, &before);
@@ -377,12 +378,13 @@ impl Run {
     }
 
     /// A worker that is behind gets no leaders, and the load does not wait for it. So it may need a pause to catch up.
-    /// Above all, it applies schema changes no faster than the others.
-    async fn balance_leaders(&self) -> Result<()> {
-        let balanced = || self.cluster.wait_for_balanced_leaders();
-        match tokio::time::timeout(CATCH_UP_TIME, balanced()).await {
-            Ok(result) => result,
-            Err(_) => self.load.paused(self.alterations.paused(balanced())).await,
+    /// The other clients can keep it behind even then, so the balance is checked only after all have stopped.
+    async fn balance_leaders(&self) {
+        let balanced = || tokio::time::timeout(CATCH_UP_TIME, self.cluster.wait_for_balanced_leaders());
+        if balanced().await.is_err()
+            && self.load.paused(self.alterations.paused(async { balanced().await })).await.is_err()
+        {
+            println!("the leaders are not balanced before the next fault");
         }
     }
 
