@@ -187,6 +187,10 @@ spec:
                     - name
                     type: object
                 type: object
+              autoSplit:
+                description: Whether partitions split by themselves when they get
+                  large, or too few for the workers.
+                type: boolean
               backup:
                 description: The continuous archive, and scheduled backups. If absent,
                   there are none.
@@ -695,8 +699,9 @@ spec:
                     type: string
                 type: object
               partitions:
-                description: A fixed number of partitions, which can be raised. If
-                  absent, there are 12 at first, which split as the cluster grows.
+                default: 12
+                description: The number of partitions, which can be raised. With `autoSplit`,
+                  the least number.
                 format: int32
                 maximum: 4096
                 minimum: 1

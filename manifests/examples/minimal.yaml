@@ -6,6 +6,7 @@ metadata:
   name: flights
 spec:
   image: raftduck:0.1.0
+  autoSplit: true
   workers:
     storage:
       size: 10Gi

@@ -32,7 +32,8 @@ pub struct Cluster {
     pub workers: Workers,
     pub control: Control,
     /// The number of partitions, 1 to 4096.
-    pub partitions: Option<u16>,
+    pub partitions: u16,
+    pub auto_split: bool,
     /// Copies of each partition: 1, 3 or 5, and at most the number of workers.
     pub replication_factor: u8,
     pub desired_state: DesiredState,
@@ -184,7 +185,8 @@ impl Cluster {
             namespace: Namespace::new(namespace).map_err(at("metadata.namespace"))?,
             image: parts::image(spec)?,
             control: parts::control(&spec.control)?,
-            partitions: spec.partitions.map(|count| parts::in_range("spec.partitions", count, 1, 4096)).transpose()?,
+            partitions: parts::in_range("spec.partitions", spec.partitions, 1, 4096)?,
+            auto_split: spec.auto_split.unwrap_or(false),
             replication_factor: replication_factor(spec.replication_factor, workers.replicas)?,
             desired_state: spec.desired_state,
             paused: spec.paused,

@@ -83,10 +83,13 @@ pub struct AnalyticsClusterSpec {
     /// The gateways that take rows and SQL.
     #[serde(default)]
     pub control: Control,
-    /// A fixed number of partitions, which can be raised. If absent, there are 12 at first, which split as the cluster grows.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The number of partitions, which can be raised. With `autoSplit`, the least number.
+    #[serde(default = "partitions")]
     #[schemars(range(min = 1, max = 4096))]
-    pub partitions: Option<i32>,
+    pub partitions: i32,
+    /// Whether partitions split by themselves when they get large, or too few for the workers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_split: Option<bool>,
     /// Copies of each partition, each on a different worker: 1, 3 or 5.
     #[serde(default = "replication_factor")]
     #[x_kube(
@@ -174,6 +177,10 @@ pub struct PullSecret {
     /// The Secret's name, in the cluster's namespace.
     #[schemars(length(min = 1, max = 253))]
     pub name: String,
+}
+
+fn partitions() -> i32 {
+    12
 }
 
 fn replication_factor() -> i32 {

@@ -22,10 +22,10 @@ pub(crate) fn keep_fixed_settings(spec: &Cluster, meta: &Meta) -> (Cluster, Vec<
         manual_actions.push(("SpecConflictsWithCluster", message));
     };
     if let Ok(kept @ 1..) = u16::try_from(meta.partitions.len() + usize::from(meta.growth.is_cutting))
-        && let Some(wanted) = spec.partitions.filter(|wanted| *wanted < kept || *wanted > kept && !can_resize)
+        && (spec.partitions < kept && !spec.auto_split || spec.partitions > kept && !can_resize)
     {
-        report("partitions", wanted, kept);
-        cluster.partitions = Some(kept);
+        report("partitions", spec.partitions, kept);
+        cluster.partitions = kept;
     }
     // Older clusters did not record the replication factor, so it is 0.
     if let Ok(kept @ 1..) = u8::try_from(meta.replication)
@@ -43,9 +43,11 @@ pub(crate) fn keep_fixed_settings(spec: &Cluster, meta: &Meta) -> (Cluster, Vec<
 pub(super) fn decide(cluster: &Cluster, observed: &Observed, decision: &mut Decision) {
     let Some(meta) = observed.stores.meta.as_ref().filter(|meta| meta.has(Feature::Resize)) else { return };
     let is_automatic = meta.growth.max_bytes.is_some();
-    let partitions = match cluster.partitions.map(u32::from) {
-        Some(count) => (is_automatic || count != meta.wanted_partitions()).then_some(PartitionTarget::Count(count)),
-        None => (!is_automatic).then_some(PartitionTarget::AUTO),
+    let (count, wanted) = (u32::from(cluster.partitions), meta.wanted_partitions());
+    let partitions = if cluster.auto_split && count <= wanted {
+        (!is_automatic).then_some(PartitionTarget::AUTO)
+    } else {
+        (is_automatic || count != wanted).then_some(PartitionTarget::Count(count))
     };
     let copies = u32::from(cluster.replication_factor);
     let lacks_workers = copies > meta.replication && copies as usize > meta.staying_stores();

@@ -62,7 +62,7 @@ pub(crate) fn bootstrap(cluster: &Cluster, uuid: Uuid, observed: &Observed, deci
     let request = BootstrapRequest {
         cluster_uuid: ClusterId(uuid),
         stores: (0..pods).map(|ordinal| cluster.worker_address(ordinal)).collect(),
-        partitions: cluster.partitions.map_or(BootstrapRequest::DEFAULT_PARTITIONS, u32::from),
+        partitions: cluster.partitions.into(),
         // A later step sets it, which workers of an earlier release never get.
         auto_split: false,
         replication: cluster.replication_factor.into(),

@@ -22,7 +22,7 @@ fn refused_for(change: Value, parts: &[&str]) {
 #[test]
 fn the_least_resource_is_a_cluster_of_three() {
     let cluster = read(json!({})).unwrap();
-    assert_eq!((cluster.workers.replicas, cluster.partitions, cluster.replication_factor), (3, None, 3));
+    assert_eq!((cluster.workers.replicas, cluster.partitions, cluster.replication_factor), (3, 12, 3));
     assert_eq!(Some(cluster.workers.volume_size), "10Gi".parse::<Bytes>().ok());
     assert_eq!(cluster.origin, Origin::ExistingOrNew);
     assert_eq!(cluster.token_secret(), (cluster.name.tokens(), "tokens"));

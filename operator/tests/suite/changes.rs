@@ -27,7 +27,13 @@ fn partitions_and_copies_follow_the_spec() {
     world.reconcile_times(&sized(3), 3);
     world.assert_degraded("SpecConflictsWithCluster", &["partitions is 6", "do not merge", "partitions: 12"]);
     world.reconcile_times(&cluster(json!({})), 3);
-    assert!(world.stores.meta.growth.max_bytes.is_some());
+    assert_eq!(world.stores.meta.growth.max_bytes, None);
+    for least in [14, 6] {
+        let wanted = cluster(json!({"autoSplit": true, "partitions": least}));
+        world.reconcile_times(&wanted, 10);
+        world.settle_and_check(&wanted);
+        assert_eq!((world.stores.meta.partitions.len(), world.stores.meta.growth.max_bytes.is_some()), (14, true));
+    }
 }
 
 #[test]

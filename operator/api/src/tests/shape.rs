@@ -75,7 +75,7 @@ fn the_least_spec_gets_the_defaults() {
     let text = r#"{"image": "raftduck:0.1.0", "workers": {"storage": {"size": "10Gi"}}}"#;
     let spec: AnalyticsClusterSpec = serde_json::from_str(text).unwrap();
     assert_eq!((spec.workers.replicas, spec.control.replicas), (3, 2));
-    assert_eq!((spec.partitions, spec.replication_factor), (None, 3));
+    assert_eq!((spec.partitions, spec.replication_factor), (12, 3));
     assert_eq!((spec.desired_state, spec.paused), (DesiredState::Running, false));
     let storage = &spec.workers.storage;
     assert_eq!((storage.when_deleted, storage.when_scaled), (ClaimPolicy::Retain, ClaimPolicy::Retain));

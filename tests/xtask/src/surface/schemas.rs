@@ -84,6 +84,9 @@ impl<'a> Walk<'a> {
         for choice in items(&schema["enum"]).chain(items(&schema["const"])) {
             self.surface.add(path, [choice.to_string().as_str()]);
         }
+        if let Some(default) = schema.get("default").filter(|default| !default.is_object() && !default.is_array()) {
+            self.surface.add(path, [format!("default {default}").as_str()]);
+        }
         if let Some(reference) = schema["$ref"].as_str().filter(|reference| !self.references.contains(reference))
             && let Some(target) = self.document.pointer(reference.trim_start_matches('#'))
         {
