@@ -161,7 +161,7 @@ impl From<&Catalog> for StoredCatalog {
             schemas: catalog.schemas.iter().filter(|schema| is_backed_up(&schema.name)).cloned().collect(),
             tables: tables.map(|table| table.at(table.version)).collect(),
             objects: objects.map(|object| Object::clone(object)).collect(),
-            access: Some(access).filter(|access| *access != Access::default()),
+            access: Some(access).filter(|access| !access.is_empty()),
         }
     }
 }

@@ -40,6 +40,10 @@ pub struct Access {
 }
 
 impl Access {
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.get(name).or_else(|| role::BUILT_IN.get(name))
     }

@@ -1,4 +1,4 @@
-//! Quotes names and texts in SQL.
+//! Quotes and finds names and texts in SQL.
 
 use std::borrow::Cow;
 
@@ -24,6 +24,11 @@ fn is_bare(name: &str) -> bool {
 /// Whether the word is a keyword in DuckDB's grammar, reserved or not.
 pub fn is_keyword(word: &str) -> bool {
     word.len() <= LONGEST_KEYWORD && KEYWORDS.binary_search(&word.to_ascii_lowercase().as_str()).is_ok()
+}
+
+/// Whether the text contains the word in any case, also as a part of another.
+pub fn mentions(text: &str, word: &str) -> bool {
+    text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 const LONGEST_KEYWORD: usize = 15;

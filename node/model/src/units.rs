@@ -8,7 +8,7 @@ use std::str::FromStr;
 pub struct ByteSize(pub u64);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not an amount of memory: write a number and B, KiB, MiB, GiB, KB, MB or GB, such as 512MiB")]
+#[error("{text:?} is not a size: write a number and B, KiB, MiB, GiB, KB, MB or GB, such as 512MiB")]
 pub struct ParseByteSizeError {
     text: String,
 }

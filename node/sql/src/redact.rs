@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use raftduck_model::ident::mentions;
+
 use crate::token::{Kind, Token, scan};
 
 const MASK: &str = "'***'";
@@ -10,7 +12,7 @@ const BEFORE_PLAIN_TEXTS: [&str; 4] = ["GROUP", "IS", "SET", "UNTIL"];
 
 /// The statement or script as logs may have it.
 pub fn redacted(sql: &str) -> Cow<'_, str> {
-    if !["user", "role", "password"].iter().any(|word| has(sql, word)) {
+    if !["user", "role", "password"].iter().any(|word| mentions(sql, word)) {
         return Cow::Borrowed(sql);
     }
     let (mut text, mut statement) = (String::with_capacity(sql.len()), Statement::default());
@@ -39,7 +41,7 @@ impl<'a> Statement<'a> {
         } else if !self.is_about_role {
             self.is_about_role = follows(&["CREATE", "ALTER"]) && is(token, &["USER", "ROLE", "GROUP"]);
             // The body of a DO is a text.
-            return is_text && (follows(&["PASSWORD"]) || has(token.text, "password '"));
+            return is_text && (follows(&["PASSWORD"]) || mentions(token.text, "password '"));
         } else if is(token, &["PASSWORD", "IDENTIFIED"]) && !self.awaits_password {
             (self.awaits_password, self.has_plain_texts) = (true, false);
         } else if self.awaits_password && !token.is_symbol('=') && !is(token, &["BY", "TO"]) {
@@ -52,10 +54,6 @@ impl<'a> Statement<'a> {
         }
         false
     }
-}
-
-fn has(text: &str, word: &str) -> bool {
-    text.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 #[cfg(test)]

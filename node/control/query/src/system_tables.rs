@@ -14,6 +14,7 @@ use raftduck_engine::QueryProcess;
 use raftduck_formats::Format;
 use raftduck_jobs::{ALL_JOBS_PREFIX, parse_job_change, parse_schedule};
 use raftduck_model::access::{Privileges, Securable};
+use raftduck_model::ident::mentions;
 use raftduck_model::{Feature, Table, TableId, kv};
 use raftduck_request::caller::Caller;
 use raftduck_rows::batch;
@@ -48,11 +49,7 @@ const PIECE_BYTES: usize = 1 << 20;
 pub fn may_name_catalog(sql: &str) -> bool {
     let names = [INFORMATION_SCHEMA, "duckdb_", "dropped_tables", "materialized_views", ".macros", ".types"];
     let mut names = names.into_iter().chain([".roles", ".grants", ".policies", ".tokens", ".audit_log"]);
-    names.any(|name| has(sql, name))
-}
-
-fn has(sql: &str, name: &str) -> bool {
-    sql.as_bytes().windows(name.len()).any(|part| part.eq_ignore_ascii_case(name.as_bytes()))
+    names.any(|name| mentions(sql, name))
 }
 
 pub(crate) fn are_read(facts: &StatementInfo) -> bool {

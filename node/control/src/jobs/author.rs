@@ -4,7 +4,7 @@ use raftduck_cluster::catalog::confirm_rights;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::keys::KeyReader;
 use raftduck_jobs::{Author, AuthorRole, JobId, Record, parse_job_author};
-use raftduck_model::access::{Access, Privileges};
+use raftduck_model::access::Privileges;
 use raftduck_request::caller::{Auth, Bearer, Caller, Credential, Login, Role, Target};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{Consistency, JobInfo, STATEMENTS};
@@ -27,7 +27,7 @@ pub(super) async fn bearer_of(
     id: JobId,
     job: &JobInfo,
 ) -> Result<Bearer, Problem> {
-    if *control.view().meta.access != Access::default() {
+    if !control.view().meta.access.is_empty() {
         confirm_rights(control).await?;
     }
     if job.author.is_none() {

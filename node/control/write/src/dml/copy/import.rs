@@ -10,7 +10,6 @@ use futures::TryStreamExt;
 use raftduck_cluster::route::split::slices;
 use raftduck_formats::ReadOptions;
 use raftduck_formats::render::ResultFormat;
-use raftduck_model::access::Access;
 use raftduck_model::{OnConflict, Table};
 use raftduck_objects::{Location, Purpose};
 use raftduck_query::error::internal;
@@ -108,7 +107,7 @@ impl<'a> Import<'a> {
     async fn read_all(&mut self, sink: &mut impl Sink) -> Result<(), StatementError> {
         let paths = listing::matching(&self.location, &self.pattern).await?;
         // A backup has the rows that policies hide, the audit log, and the verifiers of passwords.
-        let has_rights = *self.work.control.view().meta.access != Access::default();
+        let has_rights = !self.work.control.view().meta.access.is_empty();
         if has_rights && !self.work.asked.call.bearer.has_all_of(Role::Admin) {
             refuse_backups(&self.location, paths.iter().flat_map(|path| folders_above(path)).collect()).await?;
         }
