@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout};
 use crate::codec::{corrupt, decode_stored_membership, encode_stored_membership};
 use crate::counters::GroupCounters;
 use crate::durable::{self, FlushState};
+use crate::incoming::Incoming;
 use crate::machine::{ApplyWaiter, CommittedEntry, Snapshot, StateMachine, payload_of};
 use crate::storage::LogStore;
 use crate::types::{
@@ -60,12 +61,13 @@ impl ApplyStatus {
 
 /// Follows a state machine's progress, and keeps the membership as of the last applied entry.
 pub(crate) struct Progress {
-    machine: Arc<dyn StateMachine>,
+    pub machine: Arc<dyn StateMachine>,
     applied: watch::Sender<ApplyStatus>,
     membership: Mutex<StoredMembership>,
     pub totals: Arc<Mutex<GroupCounters>>,
     /// See [`durable::wait_flushed`].
     pub disk_hangs: Arc<AtomicBool>,
+    pub incoming: Incoming,
 }
 
 pub(crate) type LiveSnapshot = RaftSnapshot<LeaderId, Membership, SnapshotData>;
@@ -96,13 +98,8 @@ impl Progress {
         self.applied.send_modify(|applied| applied.stopped = true);
     }
 
-    fn stopping(&self) -> bool {
+    pub(crate) fn stopping(&self) -> bool {
         self.applied.borrow().stopped
-    }
-
-    /// See [`StateMachine::verify`].
-    pub(crate) async fn verify(&self, snapshot: &Snapshot) -> io::Result<()> {
-        self.machine.verify(snapshot).await
     }
 
     /// The snapshot that openraft needs to see before it purges the log.
@@ -234,6 +231,7 @@ impl Applier {
             membership: Mutex::new(membership),
             totals: Arc::default(),
             disk_hangs: Arc::default(),
+            incoming: Incoming::default(),
         });
         let (queue, queued) = mpsc::unbounded_channel();
         let task = tokio::spawn(run(progress.clone(), durable, queued));

@@ -18,8 +18,8 @@ pub use rpc::{
 };
 pub use snapshot::{
     FileHead, SnapshotChunk, SnapshotHead, decode_snapshot_ack, decode_snapshot_answer, decode_snapshot_chunk,
-    decode_snapshot_end, decode_snapshot_head, encode_snapshot_ack, encode_snapshot_answer, encode_snapshot_chunk,
-    encode_snapshot_end, encode_snapshot_head,
+    decode_snapshot_end, decode_snapshot_head, decode_snapshot_piece, encode_snapshot_ack, encode_snapshot_answer,
+    encode_snapshot_chunk, encode_snapshot_end, encode_snapshot_head, encode_snapshot_piece,
 };
 pub use state::{
     decode_payload, decode_stored_membership, decode_vote, encode_payload, encode_stored_membership, encode_vote,

@@ -51,6 +51,10 @@ pub enum FrameKind {
     SnapshotChunk = 8,
     /// The end of a snapshot, with its hashes.
     SnapshotEnd = 9,
+    /// From level 9 on: begins a streamed snapshot, and is answered with the follower's inventory.
+    SnapshotOffer = 10,
+    /// A part of a streamed piece. The snapshot's head follows the last piece, in the same call.
+    SnapshotPiece = 11,
     /// The answer to a frame of the same call.
     Answer = 64,
     /// The frame was refused: see [`crate::codec::Refusal`].
@@ -58,11 +62,19 @@ pub enum FrameKind {
 }
 
 impl FrameKind {
+    pub(crate) fn is_of_snapshot(self) -> bool {
+        use FrameKind::*;
+        matches!(self, SnapshotHead | SnapshotChunk | SnapshotEnd | SnapshotOffer | SnapshotPiece)
+    }
+
     /// The kind with this number, if this build knows it.
     pub fn from_number(number: u32) -> Option<Self> {
         use FrameKind::*;
-        let requests = [Append, End, Heartbeat, Vote, PreVote, Transfer, SnapshotHead, SnapshotChunk, SnapshotEnd];
-        requests.into_iter().chain([Answer, Refusal]).find(|kind| *kind as u32 == number)
+        let snapshots = [SnapshotHead, SnapshotChunk, SnapshotEnd, SnapshotOffer, SnapshotPiece];
+        [Append, End, Heartbeat, Vote, PreVote, Transfer, Answer, Refusal]
+            .into_iter()
+            .chain(snapshots)
+            .find(|kind| *kind as u32 == number)
     }
 }
 

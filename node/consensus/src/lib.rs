@@ -13,7 +13,8 @@
 //! * Entries sent and not yet acknowledged: 4 MiB per group and follower, 48 MiB per peer.
 //! * Entries received and not yet answered: 96 MiB per peer. Beyond that, the peer's streams are refused.
 //! * Entries committed and not yet applied: 64 MiB in memory, and 4 MiB for each group. The rest waits in the log.
-//! * A snapshot in transfer: 4 MiB at its sender, 16 MiB at its receiver. A store sends one and receives two at a time.
+//! * A snapshot in transfer: 4 MiB at its sender, 16 MiB at its receiver, and up to three streamed pieces.
+//!   A store sends one and receives two at a time.
 
 // The integration tests use the same state machine, and import this crate by its name.
 #[cfg(test)]
@@ -32,6 +33,7 @@ mod fork;
 mod frame;
 pub mod group;
 mod host;
+mod incoming;
 pub mod machine;
 mod membership;
 mod proposal;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use openraft::EntryPayload;
 use raftduck_model::{LogId, Payload};
+use tokio::sync::mpsc;
 
 use crate::blocking::detached;
 use crate::codec::encode_stored_membership;
@@ -47,6 +48,11 @@ pub trait StateMachine: Send + Sync + 'static {
     /// The follower gets no snapshot for now. This is tried again later.
     fn snapshot(&self) -> BoxFuture<'_, io::Result<Snapshot>>;
 
+    /// None if snapshots have to be written whole before they are sent.
+    fn streaming(&self) -> Option<&dyn Streaming> {
+        None
+    }
+
     /// Checks a snapshot that was received, before [`StateMachine::install`]. The default accepts everything.
     ///
     /// # Errors
@@ -63,6 +69,22 @@ pub trait StateMachine: Send + Sync + 'static {
     /// The call is repeated for a while. After [`io::ErrorKind::InvalidData`], which means that this snapshot can never
     /// be installed, the replica halts instead.
     fn install<'a>(&'a self, snapshot: &'a Snapshot) -> BoxFuture<'a, io::Result<()>>;
+}
+
+/// Sends most of a snapshot in pieces while it is read, and leaves out what the follower has. The rest follows as an
+/// ordinary [`Snapshot`].
+///
+/// The follower has to keep its old state until that is installed, since another leader may send entries instead. An
+/// entry or another inventory ends the stream: [`Self::stage`] and [`StateMachine::verify`] must fail from then on.
+pub trait Streaming: Send + Sync {
+    /// Begins a stream on the follower. Describes what it has, also from interrupted streams, in less than a frame.
+    fn inventory(&self) -> BoxFuture<'_, io::Result<Bytes>>;
+
+    /// Like [`StateMachine::snapshot`], for a follower with this inventory.
+    fn stream(&self, inventory: Bytes, pieces: mpsc::Sender<Bytes>) -> BoxFuture<'_, io::Result<Snapshot>>;
+
+    /// Stores the next piece on the follower.
+    fn stage(&self, piece: Bytes) -> BoxFuture<'_, io::Result<()>>;
 }
 
 /// Exists while a caller waits for entries to be applied: see [`StateMachine::set_waiting`].

@@ -6,6 +6,7 @@ mod refused;
 mod reply;
 mod requests;
 mod session;
+mod snapshot_files;
 mod snapshot_receiver;
 #[cfg(test)]
 mod tests;

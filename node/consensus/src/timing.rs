@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 
+/// How long a follower may take for the inventory or a piece of a streamed snapshot. It may have to scan or delete
+/// rows.
+pub(crate) const STAGE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The timeout for installing a small snapshot.
 pub(crate) const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 /// See [`Timing::round`].

@@ -32,6 +32,7 @@ pub(crate) mod reply;
 mod rewrite;
 mod schedule;
 pub(crate) mod schema_change;
+pub(crate) mod staging;
 mod stored_keys;
 pub(crate) mod sweep;
 mod transaction;
@@ -42,24 +43,23 @@ pub(crate) mod write;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use duckdb::Connection;
-use raftduck_model::{LogId, LogIndex, LogTime, PartitionId, Split, Table, TableId};
+use raftduck_model::{LogId, LogTime, PartitionId, Table, TableId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use crate::apply::catalog::Catalog;
 use crate::apply::compaction::Compactor;
 use crate::apply::decode::Action;
-use crate::apply::divide::{Divided, Division};
+use crate::apply::divide::Division;
 use crate::apply::entry::ApplyBatch;
 use crate::apply::plan::DecodedEntry;
 use crate::apply::prune::ReplacedValues;
 use crate::apply::removal::Removals;
 use crate::apply::reply::ApplyOutcome;
 use crate::fault::Fault;
-use crate::snapshot::InstallError;
-use crate::snapshot::install::VerifiedSnapshot;
+
 use crate::store::block_cache::BlockCache;
 use crate::store::shared::Shared;
 use crate::system_tables::values::StoredSize;
@@ -69,10 +69,16 @@ use crate::write_buffer::Scope;
 /// 5 KiB.
 const PREPARED_STATEMENTS: usize = 256;
 
+/// The time for a step of long work, during which entries wait.
+const SHORTEST_STEP: Duration = Duration::from_millis(25);
+const LONGEST_STEP: Duration = Duration::from_millis(500);
+
 /// The number of a checkpoint request. Once that checkpoint is written, the work survives a crash. The apply thread
 /// requests it, not the caller: the checkpoint that the work itself causes would begin before the caller could ask, and
 /// the next one may have to wait for much other work.
 pub(crate) type CheckpointRequest = u64;
+
+pub(crate) type Step = Box<dyn FnOnce(&mut Applier) -> Option<()> + Send>;
 
 /// A job for the apply thread. If a job is dropped without an answer, its caller learns that the store has halted.
 pub(crate) enum Job {
@@ -82,21 +88,12 @@ pub(crate) enum Job {
         room: OwnedSemaphorePermit,
         finished: oneshot::Sender<()>,
     },
-    Install {
-        part: PartitionId,
-        snapshot: Box<VerifiedSnapshot>,
-        finished: oneshot::Sender<Result<CheckpointRequest, InstallError>>,
-    },
     Remove {
         part: PartitionId,
         finished: oneshot::Sender<CheckpointRequest>,
     },
-    /// One step of the preparation of a split.
-    Divide {
-        split: Split,
-        upto: LogIndex,
-        finished: oneshot::Sender<Result<Divided, Fault>>,
-    },
+    /// A short part of long work, such as a copy or a split. It returns None if it has halted the store.
+    Step(Step),
     /// Wakes the thread, because a caller now waits for entries that the thread holds back: see
     /// [`crate::Store::set_waiting`].
     Wake,
@@ -118,6 +115,8 @@ pub(crate) struct Applier {
     cache: BlockCache,
     /// When entries were last applied.
     last_drained: Instant,
+    /// See [`Self::step_end`].
+    steps_until: Instant,
 }
 
 impl Applier {
@@ -139,6 +138,7 @@ impl Applier {
             compactor,
             cache,
             last_drained,
+            steps_until: last_drained,
         }
     }
 
@@ -156,12 +156,6 @@ impl Applier {
                 Job::Stop => break,
                 Job::Wake => {}
                 // Sending fails if the caller no longer waits.
-                Job::Install { part, snapshot, finished } => {
-                    let installed = self.settle(Scope::All).and_then(|()| self.install(part, &snapshot));
-                    self.compactor.forget(part, &self.shared);
-                    let Some(outcome) = self.or_halt("installing a snapshot", installed) else { break };
-                    let _ = finished.send(outcome);
-                }
                 Job::Remove { part, finished } => {
                     let removed = self.settle(Scope::Partition(part)).and_then(|()| self.remove(part));
                     self.compactor.forget(part, &self.shared);
@@ -171,13 +165,10 @@ impl Applier {
                         None => break,
                     }
                 }
-                Job::Divide { split, upto, finished } => {
-                    let divided = match self.divide_if_room(split, upto) {
-                        Err(Fault::Statement(reason)) => Ok(Err(Fault::Statement(reason))),
-                        divided => divided.map(Ok),
-                    };
-                    let Some(divided) = self.or_halt("preparing a split", divided) else { break };
-                    let _ = finished.send(divided);
+                Job::Step(step) => {
+                    let begun = Instant::now();
+                    let Some(()) = step(&mut self) else { break };
+                    self.compactor.yield_to(begun.elapsed());
                 }
                 first @ Job::Apply { .. } => {
                     if !self.drain(first, jobs, &mut next) {
@@ -190,8 +181,22 @@ impl Applier {
 
     /// Returns the result, or halts the store on an error. It halts before any job is dropped without an answer, so
     /// that callers find the reason.
-    fn or_halt<T>(&self, what: &str, done: Result<T, Fault>) -> Option<T> {
+    pub(crate) fn or_halt<T>(&self, what: &str, done: Result<T, Fault>) -> Option<T> {
         done.inspect_err(|fault| self.shared.halt(&format!("{what} failed: {fault}"))).ok()
+    }
+
+    /// When a step of long work that begins now should end. Steps get as much time as the entries before them took, or
+    /// they would starve beside a load.
+    fn step_end(&self) -> Instant {
+        self.steps_until.max(Instant::now() + SHORTEST_STEP)
+    }
+
+    /// Whether long work should wait for a checkpoint, to leave enough memory for entries.
+    pub(crate) fn needs_checkpoint(&self) -> Result<bool, Fault> {
+        let shared = &self.shared;
+        shared.force_memory_check();
+        let held = shared.with_retries(|| shared.add_uncheckpointed(&self.connection, 0))?;
+        Ok(held > shared.options.memory_bytes / 4 || shared.attachment.is_too_wide(shared.schemas.widest()))
     }
 
     /// Makes sure that these rows are in the file, and that none is being moved.

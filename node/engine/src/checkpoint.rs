@@ -66,10 +66,10 @@ fn is_refused(fault: &Fault) -> bool {
     fault.to_string().contains(REFUSAL)
 }
 
-/// Writes a checkpoint. Retries while readers prevent it from beginning, since each of them has a time limit.
+/// Writes a checkpoint. Retries while readers prevent it from beginning, and ends copies that do so for too long.
 fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
     let begun = Instant::now();
-    let longest = shared.options.longest_query.max(shared.options.longest_export);
+    let longest = shared.options.longest_query;
     let (mut held_lock, vacuum) =
         (None, shared.vacuum.next_step(shared.attachment.max_group_rows(), shared.options.threads));
     connection.execute_batch(&format!("SET GLOBAL max_vacuum_tasks = {}", vacuum.tasks))?;
@@ -89,6 +89,9 @@ fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
             }
             Err(fault) if is_refused(&fault) && begun.elapsed() < 2 * longest + MARGIN => {
                 let waited = begun.elapsed();
+                if waited > longest {
+                    shared.running.end_older_than(longest);
+                }
                 held_lock = blocks_table_changes(waited, longest, shared.running.reads_for(LONG_READ))
                     .then_some(structure_lock);
                 std::thread::sleep(RETRY_PAUSE);

@@ -35,6 +35,14 @@ impl Relation {
         }
     }
 
+    /// The hidden column that says when a row came into it.
+    pub(crate) fn written(self) -> &'static str {
+        match self {
+            Self::Live(_) => "_idx",
+            Self::Past(_) => "_del",
+        }
+    }
+
     /// Those of a table. `pasts` are the tables that have a past table.
     pub(crate) fn all_of(table: TableId, pasts: &BTreeSet<TableId>) -> impl Iterator<Item = Self> + use<> {
         std::iter::once(Self::Live(table)).chain(pasts.contains(&table).then_some(Self::Past(table)))

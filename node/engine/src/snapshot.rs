@@ -4,14 +4,24 @@
 //! The folder has Parquet files, each with rows of one table or with idempotency keys, and a [`manifest`] with their
 //! contents, lengths and hashes. The store's own DuckDB instance has no access to files, so a second one writes and
 //! reads them ([`parquet`]).
+//!
+//! From level 9 on, the files are streamed as [`piece`]s while they are written, and leave out what the receiver's
+//! [`inventory`] has.
 
 pub(crate) mod export;
+pub(crate) mod folder;
+pub(crate) mod incoming;
 pub(crate) mod install;
+pub(crate) mod inventory;
 pub(crate) mod manifest;
 mod parquet;
+pub(crate) mod piece;
+pub(crate) mod source;
+mod writer;
 
-pub use export::{ExportError, Exported};
+pub use export::Exported;
 pub use install::InstallError;
+pub use writer::ExportError;
 
 use std::fs::File;
 use std::io::{self, Read};

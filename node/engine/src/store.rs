@@ -5,6 +5,7 @@ pub(crate) mod block_cache;
 pub(crate) mod changed_keys;
 pub(crate) mod checkpoint_marker;
 pub(crate) mod checkpoints;
+mod copies;
 pub(crate) mod damage;
 pub(crate) mod doublewrite;
 pub(crate) mod inspect;
@@ -46,8 +47,7 @@ use crate::query::slots::Slots;
 use crate::query::snapshot::Filter;
 use crate::query::spec::QuerySpec;
 use crate::query::{self, QueryStream};
-use crate::snapshot::export::{self, ExportError, Exported, Exporter};
-use crate::snapshot::install::{self, InstallError};
+use crate::snapshot::export::Exporter;
 use crate::store::damage::Damage;
 use crate::store::instance::Connector;
 use crate::store::layout::SortKeys;
@@ -59,7 +59,8 @@ use crate::store::stats::EngineStats;
 
 /// The size of the apply queue, in bytes of entries. Callers wait while it is full.
 const QUEUE_BYTES: usize = 64 << 20;
-/// The folder of exports that are not sent yet. It is emptied when the store is opened.
+/// The folder of exports that are not sent yet, and of streamed files that are not installed yet.
+/// It is emptied when the store is opened.
 const EXPORTS: &str = "exports";
 
 /// Why entries were not applied.
@@ -202,6 +203,9 @@ impl Store {
     /// to queries. Waits while the queue is full. A batch that is larger than the queue takes all of it.
     pub async fn apply(&self, batch: ApplyBatch) -> Result<(), ApplyError> {
         let (bytes, partition) = (batch.bytes(), batch.partition);
+        if self.0.shared.schemas.is_staged(partition) {
+            self.discard_staged(partition).await;
+        }
         let halted = |_| self.0.shared.halted();
         let room = Arc::clone(&self.0.queue).acquire_many_owned(bytes.min(QUEUE_BYTES) as u32).await.map_err(halted)?;
         let (finished, done) = oneshot::channel();
@@ -249,6 +253,24 @@ impl Store {
 
     fn send(&self, job: Job) -> Result<(), StoreHalted> {
         self.0.jobs.send(job).map_err(|_| self.0.shared.halted())
+    }
+
+    /// Runs `work` on the apply thread. The inner error is that of a [`Fault::Statement`]. Other faults halt the store.
+    async fn step<T: Send + 'static>(
+        &self,
+        what: &'static str,
+        work: impl FnOnce(&mut Applier) -> Result<T, Fault> + Send + 'static,
+    ) -> Result<Result<T, String>, StoreHalted> {
+        let (finished, done) = oneshot::channel();
+        self.send(Job::Step(Box::new(move |applier| {
+            let outcome = match work(applier) {
+                Err(Fault::Statement(reason)) => Ok(Err(reason)),
+                outcome => outcome.map(Ok),
+            };
+            // Sending fails if the caller no longer waits.
+            applier.or_halt(what, outcome).map(|outcome| drop(finished.send(outcome)))
+        })))?;
+        done.await.map_err(|_| self.0.shared.halted())
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {
@@ -303,46 +325,6 @@ impl Store {
         self.0.shared.partitions.last_changes(tables, partitions.iter().copied())
     }
 
-    /// Exports the partition's state, as of its last applied entry or later, to a folder of files. Entries are still
-    /// applied during an export. Only one export runs at a time, and others wait. Dropping the future cancels the
-    /// export.
-    ///
-    /// # Errors
-    /// See [`ExportError`]. No files are left after an error.
-    pub async fn export(&self, partition: PartitionId) -> Result<Exported, ExportError> {
-        export::start(self.shared(), self.connector(), &self.0.exports, partition).await
-    }
-
-    /// Checks whether the files in a folder that [`Self::export`] wrote are complete and undamaged.
-    pub async fn verify(&self, partition: PartitionId, folder: &Path) -> Result<(), InstallError> {
-        let folder = folder.to_path_buf();
-        let verified = tokio::task::spawn_blocking(move || install::verify(&folder, partition).map(drop)).await;
-        verified.map_err(|_| self.0.shared.halted())?
-    }
-
-    /// Replaces the partition's state with the one in a folder that [`Self::export`] wrote, here or on another store.
-    /// Returns once the new state would survive a crash. While its rows are written, no entries of any partition are
-    /// applied.
-    ///
-    /// If there is too little memory to write everything at once, the old state is deleted first. A crash or an error
-    /// before the end then leaves a partition that is [`Self::inconsistent`].
-    ///
-    /// # Errors
-    /// See [`InstallError`]. Nothing has changed after an error, except in the case above or if the store has halted.
-    pub async fn install(&self, partition: PartitionId, folder: &Path) -> Result<(), InstallError> {
-        let folder = folder.to_path_buf();
-        let verified = tokio::task::spawn_blocking(move || install::verify(&folder, partition)).await;
-        let snapshot = verified.map_err(|_| self.0.shared.halted())??;
-        tracing::debug!(part = %partition, "a snapshot was verified");
-        let (finished, done) = oneshot::channel();
-        self.send(Job::Install { part: partition, snapshot: Box::new(snapshot), finished })?;
-        let request = done.await.map_err(|_| self.0.shared.halted())??;
-        tracing::debug!(part = %partition, "a snapshot's rows were written");
-        self.0.shared.checkpoints.wait_for_request(request).await?;
-        tracing::debug!(part = %partition, "a snapshot's rows are there for good");
-        Ok(())
-    }
-
     /// Removes the partition for good: its rows, keys, membership and position, and the tables that no other partition
     /// of this store uses. Returns once the removal would survive a crash. Does nothing if the store does not have the
     /// partition.
@@ -369,12 +351,10 @@ impl Store {
     /// Divides the rows that a partition has now for its next split, so that the cut has little left to do. Entries are applied
     /// between the steps, and no query can tell. If the future is dropped, another call goes on from there.
     pub async fn prepare_split(&self, split: Split) -> Result<(), Fault> {
-        let (shared, upto) = (&self.0.shared, self.partition(split.parent).applied().index());
-        let halted = || Fault::Storage(shared.halted().0);
+        let upto = self.partition(split.parent).applied().index();
         loop {
-            let (finished, done) = oneshot::channel();
-            self.send(Job::Divide { split, upto, finished }).map_err(|_| halted())?;
-            match done.await.map_err(|_| halted())?? {
+            let divided = self.step("preparing a split", move |applier| applier.divide_if_room(split, upto)).await;
+            match divided.map_err(|halted| Fault::Storage(halted.0))?.map_err(Fault::Statement)? {
                 Divided::All => return Ok(()),
                 Divided::Some => {}
                 Divided::NeedsCheckpoint => {

@@ -72,6 +72,8 @@ pub enum Feature {
     AccessControl,
     /// [`crate::meta::Growth`], and changes of the replication factor.
     Resize,
+    /// Stores stage the rows of a snapshot in their tables while it arrives.
+    StreamedSnapshots,
 }
 
 impl Feature {
@@ -102,7 +104,8 @@ impl Feature {
             | Self::ConsecutivePlacement
             | Self::Declarations
             | Self::AccessControl
-            | Self::Resize => 9,
+            | Self::Resize
+            | Self::StreamedSnapshots => 9,
         }
     }
 

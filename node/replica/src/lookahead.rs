@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot};
+use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot, Streaming};
 use raftduck_consensus::{Group, StateMachine, Stopped};
 use raftduck_model::kv::{KeyEvent, KeyRange, KeyView, Lineage, StoredKeys, VersionedValue};
 use raftduck_model::{
@@ -216,6 +216,10 @@ impl StateMachine for Lookahead {
 
     fn snapshot(&self) -> BoxFuture<'_, io::Result<Snapshot>> {
         self.applied.snapshot()
+    }
+
+    fn streaming(&self) -> Option<&dyn Streaming> {
+        self.applied.streaming()
     }
 
     fn verify<'a>(&'a self, snapshot: &'a Snapshot) -> BoxFuture<'a, io::Result<()>> {

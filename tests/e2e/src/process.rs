@@ -6,7 +6,8 @@ use anyhow::{Context, Result};
 
 use crate::shell::run;
 
-/// The ids of Raftduck's processes in the cgroup of the pod with this UID. Its other process only holds the network namespace.
+/// The ids of Raftduck's processes in the cgroup of the pod with this UID. Its other process only holds the network
+/// namespace.
 pub fn of_pod(uid: &str) -> Result<Vec<u32>> {
     let ids = fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     let is_ours = |id: &u32| {

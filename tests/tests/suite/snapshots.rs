@@ -9,12 +9,14 @@ use raftduck_tests::load::Load;
 use raftduck_tests::metrics::Metrics;
 use raftduck_tests::process::LogFollower;
 use raftduck_tests::{check, wait};
+use raftduck_wire::http::SqlRequest;
 
 /// The log messages for the steps of a snapshot in order, from the sender and the receiver.
-const STEPS: [&str; 9] = [
-    "a partition is being exported",
-    "a partition was exported",
+const STEPS: [&str; 10] = [
     "a snapshot is being received",
+    "a partition is being exported",
+    STAGED,
+    "a partition was exported",
     "a snapshot is being sent",
     "a snapshot was sent",
     "a snapshot was verified",
@@ -22,6 +24,7 @@ const STEPS: [&str; 9] = [
     "a snapshot's rows are there for good",
     "a snapshot was installed",
 ];
+const STAGED: &str = "a snapshot's new rows were staged";
 const RESTARTED: Role = Role::Worker(2);
 const OBSERVED: usize = 0;
 /// How long a step may take. Snapshots grow to a million rows each, which take a while on a busy machine.
@@ -84,5 +87,45 @@ async fn stress_a_kill_at_any_step_of_a_snapshot_loses_nothing() -> Result<()> {
     let checked = check::stop_and_verify(&cluster, load).await?;
     let snapshots = cluster.log_lines("a snapshot was installed").len();
     println!("{} rows exactly once after {snapshots} snapshots; replicas equal", checked.rows);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_goes_on_after_its_sender_and_its_receiver_have_restarted() -> Result<()> {
+    const TABLES: usize = 8;
+    const ROWS: usize = 250_000;
+    let worker_flags = &["--log-level", "info,raftduck_engine=debug"];
+    let config = ClusterConfig { workers: 1, partitions: 1, worker_flags, ..ClusterConfig::default() };
+    let (mut cluster, client) = Cluster::start_with(config).await?.with_client()?;
+    // Each table is one piece.
+    for table in 0..TABLES {
+        client.ddl(&format!("CREATE TABLE t{table} (id BIGINT)")).await?;
+        client.insert_sql(&SqlRequest::new(format!("INSERT INTO t{table} FROM range({ROWS})")), None).await?;
+    }
+    // The new replica gets a snapshot only if the log is purged, which follows a checkpoint.
+    cluster.process(Role::Worker(0))?.terminate()?;
+    cluster.restart_ended()?;
+    let is_purged = async || {
+        metrics(&cluster).await.ok()?.of_partitions(LOG_LENGTH).into_values().find(|kept| *kept < TABLES as f64)
+    };
+    wait::until("the log is purged", TIMEOUT, is_purged).await?;
+    let receiver = Role::Worker(cluster.add_worker()?);
+    let log = cluster.process(receiver)?.follow_log()?;
+    wait::until("the worker has joined", TIMEOUT, async || {
+        cluster.resize(&["--no-wait", "--replication", "2"]).await.ok()
+    })
+    .await?;
+    wait_for_step(&cluster, STAGED, vec![log]).await?;
+    cluster.process(Role::Worker(0))?.kill()?;
+    cluster.process(receiver)?.terminate()?;
+    cluster.restart_ended()?;
+    cluster.wait_ready().await?;
+    cluster.resize(&["--replication", "2"]).await?;
+    let staged: usize =
+        cluster.log_lines(STAGED).iter().filter_map(|line| line.rsplit_once("rows=")?.1.parse::<usize>().ok()).sum();
+    ensure!((1..=TABLES * ROWS).contains(&staged), "{staged} rows were staged\n{}", cluster.logs());
+    for table in 0..TABLES {
+        check::replicas_are_equal(&cluster, &format!("t{table}")).await?;
+    }
     Ok(())
 }

@@ -4,7 +4,9 @@ use bytes::{BufMut, Bytes};
 use raftduck_model::LogId;
 use raftduck_model::codec::{DecodeError, Write};
 
-use super::{decode, expect, open, read_stored_membership, read_vote, start, write_stored_membership, write_vote};
+use super::{
+    decode, expect, open, read_flag, read_stored_membership, read_vote, start, write_stored_membership, write_vote,
+};
 use crate::types::{StoredMembership, Vote, from_raft, to_raft};
 
 /// The largest number of files in a snapshot. A state machine with more files has to pack them.
@@ -98,6 +100,20 @@ pub fn decode_snapshot_chunk(bytes: Bytes) -> Result<SnapshotChunk, DecodeError>
     let mut input = open(bytes, "chunk version")?;
     let (file, offset) = (input.u32("chunk's file")?, input.u64("chunk's offset")?);
     Ok(SnapshotChunk { file, offset, data: input.rest() })
+}
+
+/// Encodes a part of a streamed piece, and whether it is its last.
+pub fn encode_snapshot_piece(data: &[u8], is_last: bool) -> Bytes {
+    let mut out = start(1 + data.len());
+    out.put_u8(is_last.into());
+    out.put_slice(data);
+    out.freeze()
+}
+
+pub fn decode_snapshot_piece(bytes: Bytes) -> Result<(Bytes, bool), DecodeError> {
+    let mut input = open(bytes, "piece version")?;
+    let is_last = read_flag(&mut input, "end of a piece")?;
+    Ok((input.rest(), is_last))
 }
 
 /// Encodes the body of the last frame: the xxh3-64 hash of each file, in order.

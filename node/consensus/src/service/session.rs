@@ -15,7 +15,7 @@ use super::appends::{self, AppendStream};
 use super::refused::RefusedEntries;
 use super::reply::Responder;
 use super::requests;
-use super::snapshot_receiver::{self, SnapshotReceiver};
+use super::snapshot_receiver::{self, SnapshotFrame, SnapshotReceiver};
 use crate::codec::{self, Refusal, RefusalCode};
 use crate::divergence::positions;
 use crate::frame::{FrameAddress, FrameKind, StreamClass};
@@ -116,22 +116,13 @@ impl Session {
                 FrameKind::Heartbeat | FrameKind::Vote | FrameKind::PreVote | FrameKind::Transfer,
             ) => self.request(address, kind, frame.body, reply.clone()),
             (StreamClass::Log, FrameKind::Append) => self.append(key, address, frame.body, &reply),
-            (StreamClass::Snapshot, FrameKind::SnapshotHead) => self.begin_snapshot(key, address, frame.body, &reply),
-            (StreamClass::Snapshot, FrameKind::SnapshotChunk | FrameKind::SnapshotEnd) => match self.calls.get(&key) {
-                // Waiting here delays only snapshots, since they have their own connection.
-                Some(CallState::Snapshot(receiver)) => match self.check_disk_space(address.group) {
-                    Ok(()) => receiver.push(kind, frame.body).await,
-                    refused => refused,
-                },
-                _ => Err(Refusal::new(RefusalCode::Malformed, "a piece of a snapshot that did not begin")),
-            },
+            (StreamClass::Snapshot, kind) if kind.is_of_snapshot() => {
+                self.snapshot(key, address, kind, frame.body, &reply).await
+            }
             _ => Err(Refusal::new(RefusalCode::Malformed, "the frame is on the wrong stream")),
         };
         let Err(refusal) = taken else { return true };
-        if matches!(
-            kind,
-            FrameKind::Append | FrameKind::SnapshotHead | FrameKind::SnapshotChunk | FrameKind::SnapshotEnd
-        ) {
+        if kind == FrameKind::Append || kind.is_of_snapshot() {
             if self.calls.len() >= 2 * MAX_CALLS {
                 tracing::warn!(peer = %self.from, "a peer begins calls and does not end them: its stream is closed");
                 return false;
@@ -164,8 +155,8 @@ impl Session {
         reply: Responder,
     ) -> Result<(), Refusal> {
         let group = self.replica(address)?;
-        let request = requests::decode(kind, body)?;
-        if let requests::Request::Heartbeat(heartbeat) = &request {
+        let mut request = requests::decode(kind, body)?;
+        if let requests::Request::Heartbeat(heartbeat) = &mut request {
             // An idle leader sends the same positions in each heartbeat, and checking them takes the lock of the
             // store's log.
             let named = (address.to, heartbeat.prev_log_id, heartbeat.leader_commit);
@@ -174,6 +165,7 @@ impl Session {
                 self.committed.insert(address.group, named);
             }
             group.heard_leader(heartbeat.vote.leader_id.term);
+            group.0.progress.incoming.remove_held_commit(heartbeat);
         }
         let busy = |_| Refusal::new(RefusalCode::Busy, "too many requests of this peer are in progress");
         let turn = self.requests.clone().try_acquire_owned().map_err(busy)?;
@@ -196,7 +188,7 @@ impl Session {
     ) -> Result<(), Refusal> {
         let group = self.replica(address)?;
         let bytes = body.len();
-        let request = codec::decode_append(body).map_err(requests::malformed)?;
+        let mut request = codec::decode_append(body).map_err(requests::malformed)?;
         group.check_leader(&request.vote, positions(&request))?;
         let accepts = |bytes| (self.host.config.accepts_entries)(address.group, bytes);
         // A new leader starts with entries that its followers already have. They take no more disk space.
@@ -223,30 +215,36 @@ impl Session {
             self.calls.insert(key, CallState::AppendStream(appends));
         }
         group.heard_leader(request.vote.leader_id.term);
+        group.0.progress.incoming.remove_held_commit(&mut request);
         match self.calls.get(&key) {
             Some(CallState::AppendStream(appends)) => appends.push(request, bytes),
             _ => Err(Refusal::new(RefusalCode::Malformed, "entries in a call that sends a snapshot")),
         }
     }
 
-    fn begin_snapshot(
+    async fn snapshot(
         &mut self,
         key: (GroupId, u64),
         address: FrameAddress,
+        kind: FrameKind,
         body: Bytes,
         reply: &Responder,
     ) -> Result<(), Refusal> {
-        let group = self.replica(address)?;
-        let head = codec::decode_snapshot_head(body).map_err(requests::malformed)?;
-        group.check_leader(&head.vote, std::iter::once(head.last))?;
-        self.check_disk_space(address.group)?;
-        if self.calls.contains_key(&key) {
-            return Err(Refusal::new(RefusalCode::Malformed, "a snapshot begins twice"));
+        let (group, frame) = (self.replica(address)?, SnapshotFrame::decode(kind, body)?);
+        if let SnapshotFrame::Head(head) = &frame {
+            group.check_leader(&head.vote, std::iter::once(head.last))?;
         }
-        self.check_call_limit()?;
-        let receiver = snapshot_receiver::start(&self.host, &group, head, reply.clone())?;
-        self.calls.insert(key, CallState::Snapshot(receiver));
-        Ok(())
+        self.check_disk_space(address.group)?;
+        match self.calls.get(&key) {
+            // Waiting here delays only snapshots, since they have their own connection.
+            Some(CallState::Snapshot(receiver)) => receiver.push(frame).await,
+            _ => {
+                self.check_call_limit()?;
+                let receiver = snapshot_receiver::start(&self.host, &group, frame, reply.clone())?;
+                self.calls.insert(key, CallState::Snapshot(receiver));
+                Ok(())
+            }
+        }
     }
 
     /// Checked again for each piece, because the snapshot itself may fill the disk, and entries and checkpoints need

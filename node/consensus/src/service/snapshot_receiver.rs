@@ -1,7 +1,6 @@
-//! Receives a snapshot: writes its files into a folder, verifies them, and installs them.
+//! Receives a snapshot: stages its streamed pieces, writes its files into a folder, verifies them, and installs them.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::mem::take;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -9,37 +8,64 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::storage::Snapshot as RaftSnapshot;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 use tokio::time::timeout;
-use xxhash_rust::xxh3::Xxh3;
 
 use super::reply::Responder;
 use super::requests::{malformed, stopped};
+use super::snapshot_files::{Writer, damaged};
 use crate::applier::{Progress, Raft, SnapshotData};
-use crate::codec::{self, FileHead, Refusal, RefusalCode, SnapshotChunk, SnapshotHead};
+use crate::codec::{self, Refusal, RefusalCode, SnapshotChunk, SnapshotHead};
 use crate::frame::FrameKind;
 use crate::group::Group;
 use crate::host::inner::HostInner;
-use crate::machine::Snapshot;
-use crate::types::{SnapshotMeta, to_raft};
+use crate::machine::{Snapshot, Streaming};
+use crate::status::Status;
+use crate::timing::STAGE_TIMEOUT;
+use crate::types::{SnapshotMeta, Vote, to_raft};
 
-/// The number of frames that wait to be written, and the longest of them: 16 MiB. This release sends pieces of 256 KiB,
+/// The number of frames that wait to be written, and the longest of them: 16 MiB. This release sends frames of 256 KiB,
 /// so 4 MiB.
-const MAX_QUEUED_PIECES: usize = 16;
-const PIECE_BYTES: usize = 1 << 20;
-/// How long the next piece may take. A sender that pauses must not block other snapshots.
-const PIECE_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_QUEUED_FRAMES: usize = 16;
+const MAX_FRAME_BYTES: usize = 1 << 20;
+/// The longest streamed piece. Only the definitions of thousands of wide tables come near it.
+const MAX_PIECE_BYTES: usize = 320 << 20;
+/// How long the next frame may take. A sender that pauses must not block other snapshots.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// In the order in which they come. A snapshot that is not streamed begins with its head.
+pub(super) enum SnapshotFrame {
+    Offer(Vote),
+    Piece { data: Bytes, is_last: bool },
+    Head(SnapshotHead),
+    Chunk(SnapshotChunk),
+    End(Vec<u64>),
+}
+
+impl SnapshotFrame {
+    pub(super) fn decode(kind: FrameKind, body: Bytes) -> Result<Self, Refusal> {
+        let frame = match kind {
+            FrameKind::SnapshotHead => codec::decode_snapshot_head(body).map(Self::Head),
+            _ if body.len() > MAX_FRAME_BYTES => return Err(damaged("a piece that is too long")),
+            FrameKind::SnapshotOffer => codec::decode_vote(body).map(Self::Offer),
+            FrameKind::SnapshotPiece => {
+                codec::decode_snapshot_piece(body).map(|(data, is_last)| Self::Piece { data, is_last })
+            }
+            FrameKind::SnapshotChunk => codec::decode_snapshot_chunk(body).map(Self::Chunk),
+            FrameKind::SnapshotEnd => codec::decode_snapshot_end(body).map(Self::End),
+            _ => return Err(out_of_order()),
+        };
+        frame.map_err(malformed)
+    }
+}
 
 /// A snapshot that is being received. Dropping this cancels it and removes its files.
-pub(super) struct SnapshotReceiver(mpsc::Sender<(FrameKind, Bytes)>);
+pub(super) struct SnapshotReceiver(mpsc::Sender<SnapshotFrame>);
 
 impl SnapshotReceiver {
     /// Queues the next frame of the snapshot. Waits while the queue is full.
-    pub(super) async fn push(&self, kind: FrameKind, body: Bytes) -> Result<(), Refusal> {
-        if body.len() > PIECE_BYTES {
-            return Err(damaged("a piece that is too long"));
-        }
-        self.0.send((kind, body)).await.map_err(|_| Refusal::new(RefusalCode::Stopped, "the snapshot was given up"))
+    pub(super) async fn push(&self, frame: SnapshotFrame) -> Result<(), Refusal> {
+        self.0.send(frame).await.map_err(|_| Refusal::new(RefusalCode::Stopped, "the snapshot was given up"))
     }
 }
 
@@ -48,7 +74,7 @@ impl SnapshotReceiver {
 pub(super) fn start(
     host: &Arc<HostInner>,
     group: &Group,
-    head: SnapshotHead,
+    first: SnapshotFrame,
     reply: Responder,
 ) -> Result<SnapshotReceiver, Refusal> {
     let busy = |_| Refusal::new(RefusalCode::Busy, "other snapshots are being received");
@@ -57,138 +83,130 @@ pub(super) fn start(
     let id = group.id();
     let folder = host.config.snapshots.join(format!("group-{id}-{number}"));
     tracing::debug!(group = %id, "a snapshot is being received");
-    let (sender, frames) = mpsc::channel(MAX_QUEUED_PIECES);
-    let progress = Arc::downgrade(&group.0.progress);
-    tokio::spawn(receive(group.0.raft.clone(), progress, head, folder, frames, reply, turn));
+    let (sender, frames) = mpsc::channel(MAX_QUEUED_FRAMES);
+    let (raft, progress) = (group.0.raft.clone(), Arc::downgrade(&group.0.progress));
+    let mut transfer = Transfer { raft, progress, status: group.status(), frames, reply, held_commits: None };
+    tokio::spawn(async move {
+        match transfer.run(first, folder).await {
+            Ok(vote) => _ = transfer.reply.answer(codec::encode_snapshot_answer(&vote)).await,
+            // The sender has cancelled it.
+            Err(_) if transfer.frames.is_closed() => {}
+            Err(refusal) => {
+                tracing::warn!(%refusal, "a snapshot was refused");
+                transfer.reply.refuse(refusal).await;
+            }
+        }
+        drop(turn);
+    });
     Ok(SnapshotReceiver(sender))
 }
 
-async fn receive(
+struct Transfer {
     raft: Raft,
     progress: Weak<Progress>,
-    head: SnapshotHead,
-    folder: PathBuf,
-    frames: mpsc::Receiver<(FrameKind, Bytes)>,
+    status: watch::Receiver<Status>,
+    frames: mpsc::Receiver<SnapshotFrame>,
     reply: Responder,
-    _turn: OwnedSemaphorePermit,
-) {
-    // From here on the snapshot owns the folder, and removes it in any case.
-    let snapshot = Snapshot::new(Some(head.last), codec::encode_stored_membership(&head.membership), folder);
-    match collect_and_install(raft, progress, head, snapshot, frames, &reply).await {
-        Ok(Some(body)) => {
-            reply.answer(body).await;
+    /// Set if the snapshot is streamed.
+    held_commits: Option<Arc<Vote>>,
+}
+
+impl Transfer {
+    /// Returns this replica's vote once the snapshot is installed.
+    async fn run(&mut self, first: SnapshotFrame, folder: PathBuf) -> Result<Vote, Refusal> {
+        let head = match first {
+            SnapshotFrame::Offer(leader) => self.stage_pieces(leader).await?,
+            SnapshotFrame::Head(head) => head,
+            _ => return Err(out_of_order()),
+        };
+        // From here on the snapshot owns the folder, and removes it in any case.
+        let snapshot =
+            Snapshot::new(Some(head.last), codec::encode_stored_membership(&head.membership), folder.clone());
+        self.write_files(blocking(move || Writer::begin(head.files, folder)).await?).await?;
+        let _turn = self.turn().await?;
+        // The files may have been damaged on the sender's disk or on this one.
+        self.progress()?.machine.verify(&snapshot).await.map_err(|error| damaged(error.to_string()))?;
+        let meta = SnapshotMeta { last_log_id: Some(to_raft(head.last)), last_membership: head.membership };
+        let snapshot = RaftSnapshot { meta, snapshot: SnapshotData::Received(Box::new(snapshot)) };
+        Ok(self.raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?.vote)
+    }
+
+    /// Returns the head that follows the pieces.
+    async fn stage_pieces(&mut self, leader: Vote) -> Result<SnapshotHead, Refusal> {
+        if leader.leader_id.term < self.status.borrow().term {
+            return Err(stopped("a later term has begun"));
         }
-        Ok(None) => {}
-        Err(refusal) => {
-            tracing::warn!(%refusal, "a snapshot was refused");
-            reply.refuse(refusal).await;
+        self.held_commits = Some(self.progress()?.incoming.hold_commits(leader));
+        let turn = self.turn().await?;
+        let inventory = streaming(&*self.progress()?)?.inventory().await.map_err(stopped)?;
+        drop(turn);
+        self.reply.answer(inventory).await;
+        let mut piece = Vec::new();
+        loop {
+            match self.next().await? {
+                SnapshotFrame::Piece { .. } if piece.len() > MAX_PIECE_BYTES => {
+                    return Err(damaged("a piece that is too long"));
+                }
+                SnapshotFrame::Piece { data, is_last } => {
+                    piece.extend_from_slice(&data);
+                    if is_last {
+                        streaming(&*self.progress()?)?.stage(take(&mut piece).into()).await.map_err(stopped)?;
+                    }
+                    self.reply.answer(codec::encode_snapshot_ack(0)).await;
+                }
+                SnapshotFrame::Head(head) => return Ok(head),
+                _ => return Err(out_of_order()),
+            }
         }
+    }
+
+    async fn write_files(&mut self, mut writer: Writer) -> Result<(), Refusal> {
+        loop {
+            self.reply.answer(codec::encode_snapshot_ack(writer.written)).await;
+            match self.next().await? {
+                SnapshotFrame::Chunk(chunk) => writer = blocking(move || writer.write(&chunk)).await?,
+                SnapshotFrame::End(hashes) => return blocking(move || writer.finish(&hashes)).await,
+                _ => return Err(out_of_order()),
+            }
+        }
+    }
+
+    async fn next(&mut self) -> Result<SnapshotFrame, Refusal> {
+        let frame = timeout(FRAME_TIMEOUT, self.frames.recv()).await.ok().flatten();
+        frame.ok_or_else(|| stopped("the rest of the snapshot did not come"))
+    }
+
+    fn progress(&self) -> Result<Arc<Progress>, Refusal> {
+        let running = self.progress.upgrade().filter(|progress| !progress.stopping());
+        running.ok_or_else(|| stopped("the replica does not run any more"))
+    }
+
+    /// Waits for other snapshots. A streamed one also waits for the committed entries, which would end it.
+    async fn turn(&self) -> Result<OwnedMutexGuard<()>, Refusal> {
+        let progress = self.progress()?;
+        let turn = async {
+            let turn = progress.incoming.turn.clone().lock_owned().await;
+            let committed = self.status.borrow().committed.filter(|_| self.held_commits.is_some());
+            match committed {
+                Some(index) => progress.wait(index.0).await.then_some(turn),
+                None => Some(turn),
+            }
+        };
+        timeout(STAGE_TIMEOUT, turn).await.ok().flatten().ok_or_else(|| stopped("the replica does not apply its log"))
     }
 }
 
-/// Returns the answer once the snapshot is installed, or none if the sender cancelled it.
-async fn collect_and_install(
-    raft: Raft,
-    progress: Weak<Progress>,
-    head: SnapshotHead,
-    snapshot: Snapshot,
-    mut frames: mpsc::Receiver<(FrameKind, Bytes)>,
-    reply: &Responder,
-) -> Result<Option<Bytes>, Refusal> {
-    let (files, folder) = (head.files, snapshot.folder().to_owned());
-    let mut writer = blocking(move || Writer::begin(files, folder)).await?;
-    reply.answer(codec::encode_snapshot_ack(0)).await;
-    loop {
-        let silent = |_| Refusal::new(RefusalCode::Stopped, "the rest of the snapshot did not come");
-        let Some((kind, body)) = timeout(PIECE_TIMEOUT, frames.recv()).await.map_err(silent)? else { return Ok(None) };
-        if kind == FrameKind::SnapshotEnd {
-            let hashes = codec::decode_snapshot_end(body).map_err(malformed)?;
-            blocking(move || writer.finish(&hashes)).await?;
-            break;
-        }
-        let chunk = codec::decode_snapshot_chunk(body).map_err(malformed)?;
-        writer = blocking(move || writer.write(&chunk)).await?;
-        reply.answer(codec::encode_snapshot_ack(writer.written)).await;
-    }
-    // The files may have been damaged on the sender's disk or on this one.
-    let progress = progress.upgrade().ok_or_else(|| stopped("the replica does not run any more"))?;
-    progress.verify(&snapshot).await.map_err(|error| damaged(error.to_string()))?;
-    let meta = SnapshotMeta { last_log_id: Some(to_raft(head.last)), last_membership: head.membership };
-    let snapshot = RaftSnapshot { meta, snapshot: SnapshotData::Received(Box::new(snapshot)) };
-    let answer = raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
-    Ok(Some(codec::encode_snapshot_answer(&answer.vote)))
+fn streaming(progress: &Progress) -> Result<&dyn Streaming, Refusal> {
+    progress
+        .machine
+        .streaming()
+        .ok_or_else(|| Refusal::new(RefusalCode::Busy, "this store takes no streamed snapshots yet"))
+}
+
+fn out_of_order() -> Refusal {
+    Refusal::new(RefusalCode::Malformed, "the frames of a snapshot are out of order")
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Refusal> + Send + 'static) -> Result<T, Refusal> {
     crate::blocking::blocking(work).await.map_err(|_| Refusal::new(RefusalCode::Stopped, "this store stops"))?
-}
-
-/// Writes the pieces, which must arrive without gaps, and hashes them.
-struct Writer {
-    files: Vec<FileHead>,
-    folder: PathBuf,
-    /// The file that is being written, its hash so far, and its length so far.
-    current: Option<(File, Xxh3, u64)>,
-    hashes: Vec<u64>,
-    written: u64,
-}
-
-fn unwritable(error: io::Error) -> Refusal {
-    Refusal::new(RefusalCode::NoRoom, format!("the snapshot cannot be written: {error}"))
-}
-
-fn damaged(what: impl Into<String>) -> Refusal {
-    Refusal::new(RefusalCode::Damaged, what)
-}
-
-impl Writer {
-    fn begin(files: Vec<FileHead>, folder: PathBuf) -> Result<Self, Refusal> {
-        fs::create_dir_all(&folder).map_err(unwritable)?;
-        let mut writer = Self { files, folder, current: None, hashes: Vec::new(), written: 0 };
-        writer.open_next()?;
-        Ok(writer)
-    }
-
-    /// Opens the next file that has content, and creates the empty files before it.
-    fn open_next(&mut self) -> Result<(), Refusal> {
-        while let Some(next) = self.files.get(self.hashes.len()) {
-            let path = self.folder.join(&next.name);
-            let file = File::options().write(true).create_new(true).open(path).map_err(unwritable)?;
-            if next.size > 0 {
-                self.current = Some((file, Xxh3::new(), 0));
-                return Ok(());
-            }
-            self.hashes.push(Xxh3::new().digest());
-        }
-        Ok(())
-    }
-
-    fn write(mut self, chunk: &SnapshotChunk) -> Result<Self, Refusal> {
-        let number = self.hashes.len();
-        let size = self.files.get(number).map_or(0, |file| file.size);
-        let Some((file, hash, length)) = &mut self.current else {
-            return Err(damaged("more pieces than files"));
-        };
-        let fits = size.checked_sub(*length).is_some_and(|left| chunk.data.len() as u64 <= left);
-        if chunk.file as usize != number || chunk.offset != *length || !fits || chunk.data.is_empty() {
-            return Err(damaged("a piece that does not follow the one before it"));
-        }
-        file.write_all(&chunk.data).map_err(unwritable)?;
-        hash.update(&chunk.data);
-        *length += chunk.data.len() as u64;
-        self.written += chunk.data.len() as u64;
-        if *length == size {
-            self.hashes.push(hash.digest());
-            self.current = None;
-            self.open_next()?;
-        }
-        Ok(self)
-    }
-
-    fn finish(self, hashes: &[u64]) -> Result<(), Refusal> {
-        if self.hashes.len() != self.files.len() {
-            return Err(damaged("the snapshot ends inside a file"));
-        }
-        if self.hashes == hashes { Ok(()) } else { Err(damaged("a file is not what was sent: its hash differs")) }
-    }
 }

@@ -34,7 +34,7 @@ impl Call {
 
     /// Queues a frame. It may wait for up to `wait`, to be sent together with others.
     pub(crate) fn send_within(&mut self, wait: Duration, kind: FrameKind, body: Rope) -> Result<(), CallError> {
-        self.lasting |= matches!(kind, FrameKind::Append | FrameKind::SnapshotHead);
+        self.lasting |= kind == FrameKind::Append || kind.is_of_snapshot();
         self.link.queue(self.frame(kind, body), wait)
     }
 

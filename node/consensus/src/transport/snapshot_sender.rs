@@ -1,4 +1,5 @@
-//! Sends a snapshot: the files of a folder in pieces, with a limited number of pieces in flight and a limited rate.
+//! Sends a snapshot: its streamed pieces and then the files of a folder, with a limited amount in flight and a limited
+//! rate.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -7,7 +8,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use raftduck_model::LogIndex;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Network;
@@ -17,8 +19,8 @@ use crate::applier::{LiveSnapshot, SnapshotData};
 use crate::blocking::blocking;
 use crate::codec::{self, FileHead, RefusalCode, SnapshotChunk, SnapshotHead};
 use crate::frame::{FrameKind, StreamClass};
-use crate::machine::Snapshot;
-use crate::timing::INSTALL_TIMEOUT;
+use crate::machine::{Snapshot, Streaming};
+use crate::timing::{INSTALL_TIMEOUT, STAGE_TIMEOUT};
 use crate::types::Vote;
 
 /// The size of a piece of a file.
@@ -29,6 +31,11 @@ const MAX_CHUNKS: usize = 16;
 const BYTES_PER_SECOND: f64 = (128 << 20) as f64;
 /// How long the receiver may take to acknowledge a piece.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the receiver hears that the next streamed piece is still being made.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+/// The delay after a streamed snapshot could not be made. It also stands for the work that a refusal wastes, since the
+/// next snapshot continues this one.
+const EXPORT_BACKOFF: Duration = Duration::from_secs(5);
 /// The number of bytes that the slowest receiver installs per second. If the sender gave up too early, the receiver
 /// would get the next snapshot, and take as long for that.
 const INSTALLED_PER_SECOND: u64 = 8 << 20;
@@ -72,18 +79,29 @@ pub(super) async fn send(network: &Network, vote: Vote, snapshot: LiveSnapshot) 
     }
     let copy = last.map(|last| network.purges.begin_copy(network.address.to, last));
     let began = Instant::now();
-    let snapshot = match snapshot.snapshot {
-        SnapshotData::Live(machine) => machine.snapshot().await.map_err(SendError::Make)?,
-        SnapshotData::Received(snapshot) => *snapshot,
+    let (sent, pause) = match snapshot.snapshot {
+        SnapshotData::Live(machine) => match machine.streaming() {
+            Some(source) => {
+                let sent = stream(network, vote, source).await;
+                let pause = if matches!(sent, Err(SendError::Make(_))) {
+                    EXPORT_BACKOFF
+                } else {
+                    backoff(&sent, began.elapsed().min(EXPORT_BACKOFF))
+                };
+                (sent, pause)
+            }
+            None => {
+                send_whole(network, vote, machine.snapshot().await.map_err(SendError::Make)?, began.elapsed()).await
+            }
+        },
+        SnapshotData::Received(snapshot) => send_whole(network, vote, *snapshot, Duration::ZERO).await,
     };
-    let made = began.elapsed();
-    let sent = send_files(network, vote, snapshot).await;
     match copy {
         Some(copy) if sent.is_ok() => copy.installed(),
         given_up => drop(given_up),
     }
     drop(turn);
-    sleep(backoff(&sent, made)).await;
+    sleep(pause).await;
     sent
 }
 
@@ -105,24 +123,46 @@ fn install_time(bytes: u64) -> Duration {
     INSTALL_TIMEOUT + Duration::from_secs(bytes / INSTALLED_PER_SECOND)
 }
 
-async fn send_files(network: &Network, vote: Vote, snapshot: Snapshot) -> Result<Vote, SendError> {
-    let Network { address, peer, links, .. } = network;
+/// Also returns the delay before the next snapshot.
+async fn send_whole(
+    network: &Network,
+    vote: Vote,
+    snapshot: Snapshot,
+    made: Duration,
+) -> (Result<Vote, SendError>, Duration) {
+    let sent = send_files(network, ChunkSender::open(network, ACK_TIMEOUT), vote, snapshot).await;
+    let pause = backoff(&sent, made);
+    (sent, pause)
+}
+
+async fn stream(network: &Network, vote: Vote, source: &dyn Streaming) -> Result<Vote, SendError> {
+    let mut sending = ChunkSender::open(network, STAGE_TIMEOUT);
+    sending.call.send(FrameKind::SnapshotOffer, codec::encode_vote(&vote))?;
+    let inventory = sending.call.answer_within(STAGE_TIMEOUT).await?;
+    let (made, pieces) = mpsc::channel(1);
+    let make = async { source.stream(inventory, made).await.map_err(SendError::Make) };
+    let (rest, ()) = futures::try_join!(make, sending.pieces(pieces))?;
+    send_files(network, sending, vote, rest).await
+}
+
+async fn send_files(
+    network: &Network,
+    mut sending: ChunkSender,
+    vote: Vote,
+    snapshot: Snapshot,
+) -> Result<Vote, SendError> {
+    let Network { address, peer, .. } = network;
     let head = head(&snapshot, vote).await?;
-    let mut call = Call::open(links.get(*peer, StreamClass::Snapshot), *address);
-    let began = Instant::now();
-    call.send(FrameKind::SnapshotHead, codec::encode_snapshot_head(&head))?;
-    let mut sending = ChunkSender { call, under_way: 1, next_at: began };
+    sending.send(FrameKind::SnapshotHead, codec::encode_snapshot_head(&head)).await?;
     tracing::debug!(group = %address.group, to = %peer, "a snapshot is being sent");
     let mut hashes = Vec::with_capacity(head.files.len());
     for (number, file) in (0u32..).zip(&head.files) {
         hashes.push(sending.file(number, file, &snapshot).await?);
     }
-    while sending.under_way > 0 {
-        sending.acknowledged().await?;
-    }
+    sending.wait_for_acks(0).await?;
     sending.call.send(FrameKind::SnapshotEnd, codec::encode_snapshot_end(&hashes))?;
     tracing::debug!(group = %address.group, to = %peer, "a snapshot was sent");
-    let bytes: u64 = head.files.iter().map(|file| file.size).sum();
+    let ChunkSender { bytes, began, .. } = sending;
     let answer = sending.call.answer_within(install_time(bytes)).await?;
     let vote = codec::decode_snapshot_answer(answer).map_err(CallError::Malformed)?;
     tracing::info!(group = %address.group, to = %peer, last = %head.last, bytes, took = ?began.elapsed(), "a snapshot was installed");
@@ -167,9 +207,40 @@ struct ChunkSender {
     /// The number of frames that the receiver has not acknowledged.
     under_way: usize,
     next_at: Instant,
+    ack_timeout: Duration,
+    began: Instant,
+    bytes: u64,
 }
 
 impl ChunkSender {
+    fn open(network: &Network, ack_timeout: Duration) -> Self {
+        let (call, now) =
+            (Call::open(network.links.get(network.peer, StreamClass::Snapshot), network.address), Instant::now());
+        Self { call, under_way: 0, next_at: now, ack_timeout, began: now, bytes: 0 }
+    }
+
+    async fn pieces(&mut self, mut pieces: mpsc::Receiver<Bytes>) -> Result<(), SendError> {
+        loop {
+            match timeout(KEEP_ALIVE, pieces.recv()).await {
+                Ok(None) => return Ok(()),
+                Ok(Some(mut piece)) => {
+                    while piece.len() > CHUNK_BYTES {
+                        self.send_part(&piece.split_to(CHUNK_BYTES), false).await?;
+                    }
+                    self.send_part(&piece, true).await?;
+                }
+                Err(_) => {
+                    self.send_part(&[], false).await?;
+                    self.wait_for_acks(0).await?;
+                }
+            }
+        }
+    }
+
+    async fn send_part(&mut self, data: &[u8], is_last: bool) -> Result<(), CallError> {
+        self.send(FrameKind::SnapshotPiece, codec::encode_snapshot_piece(data, is_last)).await
+    }
+
     async fn file(&mut self, number: u32, head: &FileHead, snapshot: &Snapshot) -> Result<u64, SendError> {
         let path = snapshot.folder().join(&head.name);
         let mut file = blocking(move || File::open(path)).await.flatten().map_err(SendError::Read)?;
@@ -179,28 +250,30 @@ impl ChunkSender {
             let data;
             (file, data) = read(file, length).await.map_err(SendError::Read)?;
             hash.update(&data);
-            self.chunk(SnapshotChunk { file: number, offset, data }).await?;
+            let chunk = codec::encode_snapshot_chunk(&SnapshotChunk { file: number, offset, data });
+            self.send(FrameKind::SnapshotChunk, chunk).await?;
             offset += length as u64;
         }
         Ok(hash.digest())
     }
 
-    async fn chunk(&mut self, chunk: SnapshotChunk) -> Result<(), SendError> {
-        while self.under_way >= MAX_CHUNKS {
-            self.acknowledged().await?;
-        }
+    async fn send(&mut self, kind: FrameKind, body: Bytes) -> Result<(), CallError> {
+        self.wait_for_acks(MAX_CHUNKS - 1).await?;
         sleep_until(self.next_at).await;
-        let pause = Duration::from_secs_f64(chunk.data.len() as f64 / BYTES_PER_SECOND);
+        let pause = Duration::from_secs_f64(body.len() as f64 / BYTES_PER_SECOND);
         self.next_at = self.next_at.max(Instant::now()) + pause;
-        self.call.send(FrameKind::SnapshotChunk, codec::encode_snapshot_chunk(&chunk))?;
         self.under_way += 1;
-        Ok(())
+        self.bytes += body.len() as u64;
+        self.call.send(kind, body)
     }
 
-    async fn acknowledged(&mut self) -> Result<(), CallError> {
-        let answer = self.call.answer_within(ACK_TIMEOUT).await?;
-        codec::decode_snapshot_ack(answer).map_err(CallError::Malformed)?;
-        self.under_way = self.under_way.saturating_sub(1);
+    /// Waits until at most `left` frames are not acknowledged.
+    async fn wait_for_acks(&mut self, left: usize) -> Result<(), CallError> {
+        while self.under_way > left {
+            let answer = self.call.answer_within(self.ack_timeout).await?;
+            codec::decode_snapshot_ack(answer).map_err(CallError::Malformed)?;
+            self.under_way -= 1;
+        }
         Ok(())
     }
 }

@@ -106,6 +106,7 @@ fn snapshots_keep_their_bytes() {
     assert_eq!(decode_snapshot_head(bytes).unwrap(), head);
     let chunk = SnapshotChunk { file: 1, offset: 2, data: Bytes::from_static(b"yz") };
     assert_eq!(hex(&encode_snapshot_chunk(&chunk)), "01010000000200000000000000797a");
+    assert_eq!(hex(&encode_snapshot_piece(b"yz", true)), "0101797a");
     assert_eq!(hex(&encode_snapshot_end(&[3])), "01010000000300000000000000");
     assert_eq!(hex(&encode_snapshot_ack(4)), "01000400000000000000");
     assert_eq!(hex(&encode_snapshot_answer(&Vote::new_committed(7, 2))), format!("0101{VOTE}"));

@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use arrow::array::{Array as _, ArrayRef, RecordBatch, UInt32Array, new_null_array};
 use arrow::compute::take;
@@ -95,6 +96,14 @@ impl PhysicalTable {
     }
 }
 
+const STAGING: u32 = 1 << 30;
+
+/// The number under which the tables of a partition's staged rows are known. So they outlast a restart and the other
+/// partitions, and the partition's own state stays as it is.
+pub(crate) fn staging_id(part: PartitionId) -> PartitionId {
+    PartitionId(part.0 | STAGING)
+}
+
 /// The tables that partitions have learned of, for all threads. The apply thread keeps this up to date.
 #[derive(Debug, Default)]
 pub(crate) struct KnownSchemas {
@@ -116,6 +125,15 @@ pub(crate) struct KnownSchemas {
 impl KnownSchemas {
     pub(crate) fn knows(&self, part: PartitionId, table: TableId, version: SchemaVersion) -> bool {
         self.versions.read().get(&(part, table)).is_some_and(|versions| versions.contains(&version))
+    }
+
+    /// Whether the partition may have rows beyond its applied position: see [`crate::apply::staging`].
+    pub(crate) fn is_staged(&self, part: PartitionId) -> bool {
+        self.versions.read().range(all_of(staging_id(part))).next().is_some()
+    }
+
+    pub(crate) fn is_any_staged(&self) -> bool {
+        self.versions.read().last_key_value().is_some_and(|((part, _), _)| part.0 >= STAGING)
     }
 
     pub(crate) fn has_past(&self, table: TableId) -> bool {

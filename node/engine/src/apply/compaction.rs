@@ -237,7 +237,8 @@ impl Applier {
         self.compactor.note_flushes(&self.shared);
 
         let Compactor { tables, last, .. } = &self.compactor;
-        let partitions: Vec<PartitionId> = self.shared.partitions.indexes().into_keys().collect();
+        let mut partitions: Vec<PartitionId> = self.shared.partitions.indexes().into_keys().collect();
+        partitions.retain(|part| !self.shared.schemas.is_staged(*part));
         self.shared.stats.lock().pending_compaction_rows = tables.values().map(|it| it.pending_rows(policy)).sum();
         let mut in_turn = tables.iter().filter(|(table, _)| **table > *last).chain(tables.range(..=*last));
         in_turn.find_map(|(table, backlog)| Some((*table, backlog.next_task(&partitions, policy, now)?)))

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Instant;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, UInt32Array, UInt64Array};
 use arrow::datatypes::{Int64Type, UInt32Type, UInt64Type};
@@ -46,19 +47,21 @@ pub(crate) enum Divided {
 }
 
 impl Applier {
-    /// Takes a step unless that would leave too little memory for entries.
-    pub(super) fn divide_if_room(&mut self, split: Split, upto: LogIndex) -> Result<Divided, Fault> {
-        let shared = &self.shared;
-        let is_long =
-            self.divisions.get(&split.parent).is_some_and(|tables| tables.values().any(|it| it.entry.is_none()));
-        shared.force_memory_check();
-        // The last few rows do not wait, since writes may be waiting for the cut.
-        if is_long
-            && shared.with_retries(|| shared.add_uncheckpointed(&self.connection, 0))? > shared.options.memory_bytes / 4
-        {
-            return Ok(Divided::NeedsCheckpoint);
+    /// Takes steps for a short time, unless that would leave too little memory for entries.
+    pub(crate) fn divide_if_room(&mut self, split: Split, upto: LogIndex) -> Result<Divided, Fault> {
+        let end = self.step_end();
+        loop {
+            let is_long =
+                self.divisions.get(&split.parent).is_some_and(|tables| tables.values().any(|it| it.entry.is_none()));
+            // The last few rows do not wait, since writes may be waiting for the cut.
+            if is_long && self.needs_checkpoint()? {
+                return Ok(Divided::NeedsCheckpoint);
+            }
+            let divided = self.divide(split, upto)?;
+            if divided == Divided::All || Instant::now() > end {
+                return Ok(divided);
+            }
         }
-        self.divide(split, upto)
     }
 
     /// Takes a step towards dividing the rows of all entries up to `upto`.
@@ -67,6 +70,10 @@ impl Applier {
         let state = shared.partitions.get(parent);
         // The partition may have been removed or replaced since the caller has looked.
         if state.applied().last.is_none() || state.0.values.lock().lineage().generation() >= split.number {
+            return Ok(Divided::All);
+        }
+        // A snapshot that arrives builds on the rows as they are. If it fails, the cut divides them.
+        if shared.schemas.is_staged(parent) || shared.incoming.lock().contains_key(&parent) {
             return Ok(Divided::All);
         }
         self.add_alias(split)?;
@@ -95,7 +102,7 @@ impl Applier {
         if moved.rows > 0 {
             shared.force_memory_check();
             shared.attachment.count_written(moved.rows * table.columns.len() as u64);
-            shared.checkpoints.note(&shared.options, moved.bytes, moved.rows);
+            shared.checkpoints.note_unlogged(&shared.options, moved.bytes);
             shared.vacuum.add(moved.rows);
         }
         let entry = if moved.last == end { Some(state.applied().index()) } else { before.entry };
@@ -105,7 +112,9 @@ impl Applier {
 
     fn add_alias(&mut self, Split { parent, child, .. }: Split) -> Result<(), Fault> {
         let shared = &self.shared;
-        let has_child = shared.partitions.has(child) || shared.inconsistent.lock().contains_key(&child);
+        let has_child = shared.partitions.has(child)
+            || shared.schemas.is_staged(child)
+            || shared.inconsistent.lock().contains_key(&child);
         match shared.aliases().0.get(&parent) {
             Some(known) if *known == child => return Ok(()),
             None if !has_child => {}

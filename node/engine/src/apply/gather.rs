@@ -4,7 +4,7 @@
 use std::sync::mpsc;
 use std::time::Instant;
 
-use super::{Applier, Job};
+use super::{Applier, Job, LONGEST_STEP};
 use crate::store::options::MAX_GATHER_BYTES;
 
 /// A partition passes hardly more bytes before these are applied. If they were held back, it would fall behind.
@@ -56,6 +56,7 @@ impl Applier {
         // Only now, so that nobody waits for it.
         let flushed = self.flush_due();
         self.compactor.yield_to(begun.elapsed());
+        self.steps_until = Instant::now() + begun.elapsed().min(LONGEST_STEP);
         self.or_halt("applying", flushed).is_some()
     }
 

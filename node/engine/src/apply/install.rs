@@ -1,56 +1,50 @@
 //! Replaces a partition's state with a snapshot.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftduck_model::PartitionId;
 use raftduck_model::kv::History;
+use raftduck_model::{PartitionId, TableId};
 
+use super::catalog::{PhysicalTable, staging_id};
 use super::{Applier, CheckpointRequest};
 use crate::fault::Fault;
-use crate::snapshot::InstallError;
-use crate::snapshot::install::{self, Installed, Step, VerifiedSnapshot};
+use crate::snapshot::install::{self, Installed, Progress, Step, VerifiedSnapshot};
+use crate::snapshot::manifest::Manifest;
 use crate::store::state::LastChanges;
+use crate::write_buffer::Scope;
 
 /// Why a partition counts as inconsistent while it is being removed or installed.
 pub(super) const INCOMPLETE: &str = "a part of it is missing: it was being removed, or replaced with a snapshot";
 
 impl Applier {
-    /// Replaces the partition's state with a snapshot, in as many transactions as the memory requires. No checkpoint
-    /// begins during them, since the first one may change tables.
-    pub(super) fn install(
+    /// Goes on with an install, and returns the request for the checkpoint that completes it. Only a streamed snapshot
+    /// pauses for other work, with None. No checkpoint begins during a transaction, since the first may change tables.
+    pub(crate) fn install(
         &mut self,
-        part: PartitionId,
         snapshot: &VerifiedSnapshot,
-    ) -> Result<Result<CheckpointRequest, InstallError>, Fault> {
+        before: &mut Option<Progress>,
+    ) -> Result<Option<CheckpointRequest>, Fault> {
+        let (shared, part) = (Arc::clone(&self.shared), snapshot.manifest.partition);
         self.finish_removal(part)?;
-        let state = self.shared.partitions.get(part);
-        if let Some(applied) = state.applied().last
-            && snapshot.manifest.last.is_none_or(|last| last.index < applied.index)
-        {
-            return Ok(Err(InstallError::Behind(applied)));
+        match &snapshot.incoming {
+            Some(incoming) => self.check_current(incoming)?,
+            None => self.discard_staged(part)?,
         }
-        let shared = Arc::clone(&self.shared);
-        let mut before = None;
+        self.settle_for(&snapshot.manifest)?;
+        self.compactor.forget(part, &shared);
+        let state = shared.partitions.get(part);
         let (installed, committed, _no_checkpoint) = loop {
-            let written = self.write_with_lock(Some(&shared.schema_lock), |connection, catalog, journal| {
-                let written = install::write(&shared, connection, catalog, snapshot, before.as_ref())?;
-                journal.forget(part);
-                Ok(written)
-            });
-            let (no_checkpoint, (step, committed)) = match written {
-                Ok(written) => written,
-                Err(Fault::Statement(reason)) => return Ok(Err(InstallError::Rows(reason))),
-                Err(fault) => return Err(fault),
-            };
+            let (no_checkpoint, (step, committed)) =
+                self.write_with_lock(Some(&shared.schema_lock), |connection, catalog, journal| {
+                    let written = install::write(&shared, connection, catalog, snapshot, before.as_ref())?;
+                    journal.forget(part);
+                    Ok(written)
+                })?;
             let Step { progress, physical, pasts, installed } = step;
             if let Some(physical) = physical {
-                shared.force_memory_check();
-                self.catalog.forget_partition(part);
-                physical.into_values().for_each(|physical| self.catalog.set_physical(physical));
-                // The file already has these versions. If the catalog did not, another partition that drops one of
-                // these tables could delete its physical table.
-                let versions = &snapshot.manifest.versions;
-                versions.iter().for_each(|(table, version)| self.catalog.learn(part, *table, *version));
+                self.learn_tables(part, &snapshot.manifest, physical);
+                self.catalog.forget_partition(staging_id(part));
             }
             *shared.schemas.pasts.write() = pasts;
             if let Some(installed) = installed {
@@ -59,7 +53,10 @@ impl Applier {
             self.shared.inconsistent.lock().insert(part, INCOMPLETE.into());
             state.clear(self.shared.options.keys_per_partition);
             self.shared.partitions.count_value_bytes();
-            before = Some(progress);
+            *before = Some(progress);
+            if snapshot.incoming.is_some() {
+                return Ok(None);
+            }
         };
         let Installed { keys, values, applied, rows } = installed;
         let last = applied.index();
@@ -76,6 +73,32 @@ impl Applier {
         self.shared.failed_entries.applied(part, last.0);
         self.shared.stats.lock().applied_transaction(rows);
         self.shared.attachment.count_written(snapshot.manifest.values());
-        Ok(Ok(self.shared.checkpoints.request()))
+        self.end_stream(part);
+        Ok(Some(self.shared.checkpoints.request()))
+    }
+
+    /// Settles the rows of the manifest's partition, and of the tables that it changes.
+    pub(super) fn settle_for(&mut self, manifest: &Manifest) -> Result<(), Fault> {
+        self.settle(Scope::Partition(manifest.partition))?;
+        for table in &manifest.tables {
+            if self.shared.schemas.stored_version(table.id).is_some_and(|stored| stored < table.version) {
+                self.flush(Scope::Table(table.id))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Brings the catalog in line with [`install::replace_tables`]. Otherwise, another partition that drops one of
+    /// these tables could delete its physical table.
+    pub(super) fn learn_tables(
+        &mut self,
+        part: PartitionId,
+        manifest: &Manifest,
+        physical: BTreeMap<TableId, PhysicalTable>,
+    ) {
+        self.shared.force_memory_check();
+        self.catalog.forget_partition(part);
+        physical.into_values().for_each(|physical| self.catalog.set_physical(physical));
+        manifest.versions.iter().for_each(|(table, version)| self.catalog.learn(part, *table, *version));
     }
 }

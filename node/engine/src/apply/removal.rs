@@ -19,8 +19,6 @@ use crate::relation::Relation;
 use crate::store::shared::Shared;
 use crate::system_tables;
 
-/// The length of a deletion step, during which other work may wait.
-const STEP_TIME: Duration = Duration::from_millis(20);
 /// The time after a step in which other work comes first.
 const PAUSE: Duration = Duration::from_millis(60);
 /// How often to check whether a checkpoint has freed memory, while there is no other work.
@@ -77,13 +75,15 @@ impl Applier {
     pub(super) fn remove(&mut self, part: PartitionId) -> Result<Option<Removal>, Fault> {
         self.finish_removal(part)?;
         self.removed.insert(part);
+        self.end_stream(part);
+        let was_staged = self.shared.schemas.is_staged(part);
         self.shared.failed_entries.forget(part);
         let state = self.shared.partitions.get(part);
         let unsound = self.shared.inconsistent.lock().contains_key(&part);
         let last = match state.applied().last {
             Some(last) => last.index,
             // If the process ended between two transactions of an install, only the partition's tables may be left.
-            None if unsound || !self.shared.schemas.tables(part).is_empty() => 0,
+            None if unsound || was_staged || !self.shared.schemas.tables(part).is_empty() => 0,
             // A partition has a position as soon as anything of it is applied.
             None => return Ok(None),
         };
@@ -101,6 +101,9 @@ impl Applier {
         self.shared.partitions.count_value_bytes();
         drop(committed);
         drop(no_checkpoint);
+        if was_staged {
+            self.release_staged_tables(part)?;
+        }
         Ok(Some(Removal { part, last, sweep, begun }))
     }
 
@@ -131,8 +134,8 @@ impl Applier {
             return Ok(());
         }
         let Some(sweep) = self.remaining(0) else { return Ok(()) };
-        let (begun, share) = (Instant::now(), self.shared.options.memory_bytes / 4);
-        let sweep = self.sweep_step(sweep, |held| held > share || begun.elapsed() > STEP_TIME)?;
+        let (end, share) = (self.step_end(), self.shared.options.memory_bytes / 4);
+        let sweep = self.sweep_step(sweep, |held| held > share || Instant::now() > end)?;
         self.record_progress(0, sweep);
         // Retry this too, since DuckDB needs memory even to report how much it uses.
         if self.shared.with_retries(|| self.shared.add_uncheckpointed(&self.connection, 0))? > share {
@@ -145,10 +148,7 @@ impl Applier {
     /// The rows that a removal still has to delete. Tables may have been dropped since it began.
     fn remaining(&self, at: usize) -> Option<Sweep> {
         let mut sweep = self.removals.all.get(at)?.0.sweep.clone();
-        sweep.retain(|relation| match relation {
-            Relation::Live(table) => self.catalog.physical(table).is_some(),
-            Relation::Past(table) => self.catalog.learned.has_past(table),
-        });
+        sweep.retain_existing(&self.catalog);
         Some(sweep)
     }
 

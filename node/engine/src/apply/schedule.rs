@@ -142,6 +142,9 @@ impl Applier {
             if self.is_blocked(part, entry.id.index) {
                 continue;
             }
+            if !queues.contains_key(&part) {
+                self.discard_staged(part)?;
+            }
             let queue = queues.entry(part).or_default();
             let last = queue.back().map(|entry| entry.id).or_else(|| self.shared.partitions.get(part).applied().last);
             if last.is_none() && entry.id.index <= FIRST_INDEX {

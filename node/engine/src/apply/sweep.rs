@@ -8,6 +8,7 @@
 //! without a position, and rows that have a tombstone, which is a row in the table `gone`. Queries see neither.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
@@ -16,6 +17,7 @@ use raftduck_txn::Span;
 
 use super::Applier;
 use crate::apply::aliases::Aliases;
+use crate::apply::catalog::Catalog;
 use crate::apply::write;
 use crate::fault::Fault;
 use crate::query::snapshot::is_in;
@@ -42,10 +44,8 @@ pub(crate) fn read_tombstones(connection: &Connection) -> Result<Option<(Partiti
 /// Rows to delete, one table after the other.
 #[derive(Clone, Debug)]
 pub(crate) struct Sweep {
-    /// The SQL condition that selects them.
-    rows: String,
-    /// The tables that may still have some. The last one is next.
-    tables: Vec<Relation>,
+    /// The tables that may still have some, each with the SQL condition that selects them. The last one is next.
+    tables: Vec<(Relation, Arc<str>)>,
     /// The range of row ids of that table that is still to be searched. None if it is not known yet.
     left: Option<Range<i64>>,
     /// The number of row ids that the next DELETE covers.
@@ -61,17 +61,18 @@ pub(crate) struct Sweep {
 impl Sweep {
     /// All rows of the partition in these tables, including their padding rows.
     pub(crate) fn of(aliases: &Aliases, part: PartitionId, tables: Vec<Relation>) -> Self {
-        Self::new(aliases.rows_of(part), tables)
+        let rows: Arc<str> = aliases.rows_of(part).into();
+        Self::new(tables.into_iter().map(|table| (table, Arc::clone(&rows))).collect())
     }
 
-    fn new(rows: String, tables: Vec<Relation>) -> Self {
-        Self { rows, tables, left: None, span: MIN_SPAN, is_interleaved: true, deleted: 0, found: 0 }
+    pub(crate) fn new(tables: Vec<(Relation, Arc<str>)>) -> Self {
+        Self { tables, left: None, span: MIN_SPAN, is_interleaved: true, deleted: 0, found: 0 }
     }
 
     /// Those of a past table that were deleted up to a stamp.
     pub(crate) fn of_past(aliases: &Aliases, part: PartitionId, table: TableId, stamp: Stamp) -> Self {
-        let all = Self::of(aliases, part, vec![Relation::Past(table)]);
-        Self { rows: format!("{} AND _del <= {}", all.rows, stamp.last_row_index()), ..all }
+        let rows = format!("{} AND _del <= {}", aliases.rows_of(part), stamp.last_row_index());
+        Self::new(vec![(Relation::Past(table), rows.into())])
     }
 
     /// Those that these writes to a table have inserted. There is at least one.
@@ -81,7 +82,7 @@ impl Sweep {
         let first = spans.iter().map(|span| span.first.row_index(span.slot)).min().unwrap_or_default();
         let last = spans.iter().map(|span| span.last.row_index(span.slot)).max().unwrap_or_default();
         let rows = format!("_idx BETWEEN {first} AND {last} AND ({})", each.collect::<Vec<_>>().join(" OR "));
-        Self::new(rows, vec![Relation::Live(table)])
+        Self::new(vec![(Relation::Live(table), rows.into())])
     }
 
     pub(crate) fn is_done(&self) -> bool {
@@ -96,12 +97,15 @@ impl Sweep {
     }
 
     /// Skips tables that have been dropped.
-    pub(crate) fn retain(&mut self, exists: impl Fn(Relation) -> bool) {
-        let last = self.tables.last().copied();
-        self.tables.retain(|table| exists(*table));
-        if self.tables.last().copied() != last {
+    pub(crate) fn retain_existing(&mut self, catalog: &Catalog) {
+        let exists = |(relation, _): &(Relation, Arc<str>)| match *relation {
+            Relation::Live(table) => catalog.physical(table).is_some(),
+            Relation::Past(table) => catalog.learned.has_past(table),
+        };
+        if !self.tables.last().is_some_and(exists) {
             self.left = None;
         }
+        self.tables.retain(exists);
     }
 
     /// Deletes rows in the current transaction until none are left or `must_pause` returns true. That is called after
@@ -112,13 +116,13 @@ impl Sweep {
         connection: &Connection,
         must_pause: impl Fn(u64) -> bool,
     ) -> Result<(), Fault> {
-        while let Some(table) = self.tables.last().map(|table| table.name()) {
+        while let Some((table, rows)) = self.tables.last().map(|(table, rows)| (table.name(), Arc::clone(rows))) {
             let left = match self.left.take() {
                 Some(left) => left,
-                None => self.find(shared, connection, &table)?,
+                None => self.find(shared, connection, &table, &rows)?,
             };
             if !left.is_empty() {
-                let start = self.delete(shared, connection, &table, &left)?;
+                let start = self.delete(shared, connection, &table, &rows, &left)?;
                 self.left = (left.start < start).then_some(left.start..start);
             }
             // The end of the range proves nothing: a checkpoint may have renumbered rows, so that some were missed.
@@ -134,9 +138,15 @@ impl Sweep {
     }
 
     /// The range of row ids in which the table has such rows. Sets the span of the first DELETE.
-    fn find(&mut self, shared: &Shared, connection: &Connection, table: &str) -> Result<Range<i64>, Fault> {
+    fn find(
+        &mut self,
+        shared: &Shared,
+        connection: &Connection,
+        table: &str,
+        condition: &str,
+    ) -> Result<Range<i64>, Fault> {
         let numbers = "coalesce(min(rowid), 0), coalesce(max(rowid) + 1, 0), count(*)";
-        let sql = format!("SELECT {numbers} FROM store.main.{table} WHERE {}", self.rows);
+        let sql = format!("SELECT {numbers} FROM store.main.{table} WHERE {condition}");
         let (start, end, rows) = connection.query_row(&sql, [], |row| <(i64, i64, u64)>::try_from(row))?;
         self.found = self.deleted + rows;
         let are_few = !self.is_interleaved && rows.min(((end - start) / MIN_SPAN) as u64) <= most_groups(shared);
@@ -150,9 +160,10 @@ impl Sweep {
         shared: &Shared,
         connection: &Connection,
         table: &str,
+        rows: &str,
         left: &Range<i64>,
     ) -> Result<i64, Fault> {
-        let (memory, rows) = (shared.options.memory_bytes, &self.rows);
+        let memory = shared.options.memory_bytes;
         let (begun, before) = (Instant::now(), shared.add_uncheckpointed(connection, 0)?);
         // DuckDB reads only the row groups that contain these row ids.
         let (start, end) = (left.end - self.span, left.end);
@@ -196,8 +207,8 @@ impl Applier {
     pub(super) fn sweep_tombstones(&self) -> Result<(), Fault> {
         let tombstones = *self.shared.tombstones.lock();
         let Some((part, table)) = tombstones else { return Ok(()) };
-        let all = Sweep::of(&self.shared.aliases(), part, vec![Relation::Live(table)]);
-        let swept = self.sweep(Sweep { rows: format!("{} AND {HAS_TOMBSTONE}", all.rows), ..all })?;
+        let rows = format!("{} AND {HAS_TOMBSTONE}", self.shared.aliases().rows_of(part));
+        let swept = self.sweep(Sweep::new(vec![(Relation::Live(table), rows.into())]))?;
         self.write(|connection, _, _| Ok(connection.execute_batch("DELETE FROM store.main.gone")?))?;
         *self.shared.tombstones.lock() = None;
         self.shared.checkpoints.note(&self.shared.options, 0, swept.deleted);

@@ -123,7 +123,10 @@ pub(super) fn check_current(shared: &Shared, spec: &QuerySpec) -> Result<(), Que
 
 /// The views that the query needs now, and the last applied entry of each partition that it reads.
 pub(super) fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeMap<PartitionId, LogIndex>) {
-    let mut others = shared.partitions.indexes();
+    let (mut others, is_any_staged) = (shared.partitions.indexes(), shared.schemas.is_any_staged());
+    if is_any_staged {
+        others.retain(|partition, _| !shared.schemas.is_staged(*partition));
+    }
     let applied: BTreeMap<_, _> = match &spec.partitions {
         // Not the reverse: a search for each held partition in the list takes long if there are many, and commits wait.
         Some(named) => named.iter().filter_map(|partition| others.remove_entry(partition)).collect(),
@@ -134,8 +137,11 @@ pub(super) fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeM
         [&applied, &others].map(|parts| parts.keys().flat_map(|part| aliases.labels(*part)).collect());
     aliases.0.retain(|parent, _| applied.contains_key(parent));
     // There may be rows of a partition without an applied index, while it is removed or installed in steps.
-    let shown =
-        if shared.inconsistent.lock().is_empty() { Shown::cheapest(wanted, others) } else { Shown::Only(wanted) };
+    let shown = if !is_any_staged && shared.inconsistent.lock().is_empty() {
+        Shown::cheapest(wanted, others)
+    } else {
+        Shown::Only(wanted)
+    };
     let stored = spec.tables.iter().map(|table| shared.schemas.stored_version(table.id)).collect();
     let long = spec.tables.iter().any(|table| shared.schemas.pads.are_in(table.id));
     let tombstones = *shared.tombstones.lock();

@@ -301,6 +301,14 @@ impl RunningQueries {
         }
     }
 
+    pub(crate) fn end_older_than(&self, age: Duration) {
+        let queries = self.queries.lock().clone();
+        queries
+            .iter()
+            .filter(|query| query.begun.elapsed() > age)
+            .for_each(|query| self.end(query, EndReason::Deadline));
+    }
+
     pub(crate) fn end_all(&self) {
         let queries = self.queries.lock().clone();
         queries.iter().for_each(|query| self.end(query, EndReason::Closing));

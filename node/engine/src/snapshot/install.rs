@@ -1,9 +1,12 @@
 //! Replaces a partition's state with a snapshot. The snapshot is verified first. The apply thread then writes it in one
-//! transaction, or in several if memory requires that. The next checkpoint makes it durable.
+//! transaction, or in several if memory requires that or a streamed one takes long. The next checkpoint makes it
+//! durable.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, UInt32Array};
@@ -16,9 +19,13 @@ use raftduck_model::codec::DecodeError;
 use raftduck_model::kv::{Changes, KeyValues};
 use raftduck_model::{LogId, LogIndex, PartitionId, TableId};
 
+use super::incoming::Incoming;
+use super::inventory::Differences;
 use super::manifest::{self, Content, DataFile, Manifest};
 use super::parquet::Parquet;
-use crate::apply::catalog::{Catalog, PhysicalTable};
+use super::piece::{END_FILE, Piece, PieceKind};
+use crate::apply::aliases::Aliases;
+use crate::apply::catalog::{Catalog, PhysicalTable, staging_id};
 use crate::apply::conversion;
 use crate::apply::insert::append;
 use crate::apply::keys::KeyIndex;
@@ -31,6 +38,10 @@ use crate::store::shared::Shared;
 use crate::store::state::Applied;
 use crate::system_tables::values::ValueLayout;
 use crate::{past, system_tables};
+
+/// How long other partitions wait for a transaction of a streamed snapshot, plus the time for one file. A crash between
+/// two of them may cost the replica, so this is longer than other steps.
+const STEP_TIME: Duration = Duration::from_millis(250);
 
 /// Why a snapshot was not installed. Unless the store has halted, nothing has changed.
 #[derive(Debug, thiserror::Error)]
@@ -53,12 +64,15 @@ pub enum InstallError {
     /// The partition has already applied more than the snapshot contains.
     #[error("the snapshot ends before {0}, which is applied already")]
     Behind(LogId),
+    /// Since the inventory of a streamed snapshot, an entry was applied or another stream began.
+    #[error("the partition has changed since the snapshot began to arrive")]
+    Superseded,
     /// The rows do not match the snapshot's own tables or the store's tables.
     #[error("the snapshot's rows cannot be installed: {0}")]
     Rows(String),
-    /// The DuckDB instance that reads the files could not be opened.
-    #[error("the snapshot's files cannot be opened")]
-    Engine(#[source] Fault),
+    /// DuckDB could not read the snapshot's files, or the rows that are here.
+    #[error("the snapshot cannot be received")]
+    Engine(#[from] Fault),
     /// The store has halted or is closed. The snapshot may or may not be installed.
     #[error(transparent)]
     Halted(#[from] StoreHalted),
@@ -72,14 +86,18 @@ pub(crate) struct VerifiedSnapshot {
     pub manifest: Manifest,
     folder: PathBuf,
     parquet: Parquet,
+    /// Set if it was streamed.
+    pub incoming: Option<Arc<Incoming>>,
 }
 
 /// Reads the manifest and checks every file's length and hash.
-pub(crate) fn verify(folder: &Path, part: PartitionId) -> Result<VerifiedSnapshot, InstallError> {
+pub(crate) fn verify(shared: &Shared, folder: &Path, part: PartitionId) -> Result<VerifiedSnapshot, InstallError> {
     let manifest = read_manifest(&folder.join(manifest::FILE))?;
     if manifest.partition != part {
         return Err(InstallError::OtherPartition { found: manifest.partition, wanted: part });
     }
+    let incoming = ended_stream(shared, folder, part)?;
+    let folder = incoming.as_ref().map_or(folder, |incoming| &incoming.folder.path).to_owned();
     let known = |id: TableId| manifest.tables.iter().any(|table| table.id == id);
     for file in &manifest.files {
         let path = folder.join(file.name());
@@ -91,8 +109,29 @@ pub(crate) fn verify(folder: &Path, part: PartitionId) -> Result<VerifiedSnapsho
             return Err(InstallError::Rows(format!("{} belongs to no table of the manifest", file.name())));
         }
     }
-    let parquet = Parquet::open().map_err(InstallError::Engine)?;
-    Ok(VerifiedSnapshot { manifest, folder: folder.to_owned(), parquet })
+    let parquet = Parquet::open()?;
+    Ok(VerifiedSnapshot { manifest, folder, parquet, incoming })
+}
+
+/// The stream that this folder completes, if any.
+fn ended_stream(shared: &Shared, folder: &Path, part: PartitionId) -> Result<Option<Arc<Incoming>>, InstallError> {
+    let path = folder.join(END_FILE);
+    match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(InstallError::Io { path, source }),
+        Ok(bytes) => next_piece(shared, part, bytes.into()).map(|(incoming, ..)| Some(incoming)),
+    }
+}
+
+/// Decodes a piece, which has to be the one that the partition expects.
+pub(crate) fn next_piece(
+    shared: &Shared,
+    part: PartitionId,
+    bytes: Bytes,
+) -> Result<(Arc<Incoming>, PieceKind, Bytes), InstallError> {
+    let (piece, body) = Piece::decode(bytes).map_err(|_| InstallError::Damaged(END_FILE.into()))?;
+    let incoming = shared.incoming.lock().get(&part).filter(|incoming| incoming.expects(&piece)).cloned();
+    Ok((incoming.ok_or(InstallError::Superseded)?, piece.kind, body))
 }
 
 fn read_manifest(path: &Path) -> Result<Manifest, InstallError> {
@@ -150,15 +189,25 @@ pub(crate) fn write<'a>(
     let sizes = schema_change::prepare_migration(connection, catalog, &manifest.tables, most)?;
     shared.commit(connection, || {
         let (mut progress, physical) = match before {
-            Some(before) => (before.clone(), None),
+            Some(before) => {
+                let mut progress = before.clone();
+                progress.old.retain_existing(catalog);
+                (progress, None)
+            }
             None => {
                 // DuckDB cannot alter a table in a transaction that has already deleted rows from it or appended to it.
                 // So change the tables first.
                 let physical = replace_tables(connection, catalog, part, manifest, &sizes)?;
-                system_tables::replace_partition(connection, part, manifest, shared.schemas.level())?;
+                system_tables::delete_partition(connection, staging_id(part))?;
                 let pasts = past::existing(connection)?;
                 let old = physical.keys().flat_map(|table| Relation::all_of(*table, &pasts)).collect();
-                (Progress { old: Sweep::of(&shared.aliases(), part, old), files: 0 }, Some(physical))
+                let old = match &snapshot.incoming {
+                    Some(incoming) => {
+                        stale_rows(&shared.aliases(), part, old, &incoming.plan()?.differences, 0..incoming.first_new)
+                    }
+                    None => Sweep::of(&shared.aliases(), part, old),
+                };
+                (Progress { old, files: 0 }, Some(physical))
             }
         };
         let installed = progress.resume(shared, connection, snapshot, |table| match &physical {
@@ -178,23 +227,20 @@ impl Progress {
         snapshot: &VerifiedSnapshot,
         known: impl Fn(TableId) -> Option<&'a PhysicalTable>,
     ) -> Result<Option<Installed>, Fault> {
-        self.old.resume(shared, connection, |held| shared.must_split(held))?;
+        let begun = Instant::now();
+        let must_pause = |held| shared.must_split(held) || snapshot.incoming.is_some() && begun.elapsed() > STEP_TIME;
+        self.old.resume(shared, connection, must_pause)?;
         if !self.old.is_done() {
             return Ok(None);
         }
         let (manifest, part, learned) = (&snapshot.manifest, snapshot.manifest.partition, &shared.schemas);
-        let sent: BTreeMap<_, _> = manifest.tables.iter().map(|table| (table.id, table)).collect();
+
         let (form, mut values) = (ValueLayout::at(learned.level()), KeyValues::default());
         let mut add = |file: &DataFile| -> Result<(), Fault> {
             let path = snapshot.folder.join(file.name());
             let rows = snapshot.parquet.read(&path, |batch| {
                 if let Some(relation) = file.content.relation() {
-                    let table = relation.table();
-                    let (physical, sent) = known(table).zip(sent.get(&table)).ok_or_else(wrong_columns)?;
-                    let (layout, hidden) = (physical.layout(sent.version), relation.hidden().len());
-                    let rows = physical_rows(part, &layout, hidden - 1, sent.columns.len(), &batch)?;
-                    let rows = learned.pads.pad(table, rows, hidden)?;
-                    return conversion::append(connection, relation, &physical.definition, &layout.definition, &rows);
+                    return append_rows(shared, connection, manifest, relation, known(relation.table()), &batch);
                 }
                 let (table, batch) = match file.content {
                     Content::Values => {
@@ -207,11 +253,7 @@ impl Progress {
                 };
                 append(connection, table, &batch)
             })?;
-            if rows != file.rows {
-                let text = format!("{} holds {rows} rows, and its manifest says {}", file.name(), file.rows);
-                return Err(Fault::Statement(text));
-            }
-            Ok(())
+            file.check_rows(rows)
         };
         let is_of_rows = |file: &&DataFile| file.content.relation().is_some();
         let (tables, others): (Vec<&DataFile>, Vec<&DataFile>) = manifest.files.iter().partition(is_of_rows);
@@ -222,7 +264,7 @@ impl Progress {
             self.files += 1;
             // The memory that these rows take is unknown. Adding this much makes the store ask DuckDB.
             let held = shared.add_uncheckpointed(connection, shared.options.memory_bytes)?;
-            if self.files < tables.len() && shared.must_split(held) {
+            if self.files < tables.len() && must_pause(held) {
                 return Ok(None);
             }
         }
@@ -241,8 +283,8 @@ impl Progress {
 }
 
 /// Drops the tables that only this partition's old state used, and creates or widens the tables of its new state.
-/// Returns all physical tables that are left.
-fn replace_tables(
+/// The partition then knows these, and has no other state. Returns all physical tables that are left.
+pub(crate) fn replace_tables(
     connection: &Connection,
     catalog: &Catalog,
     part: PartitionId,
@@ -268,7 +310,45 @@ fn replace_tables(
             past::create(connection, table)?;
         }
     }
+    system_tables::replace_partition(connection, part, manifest, catalog.learned.level())?;
     Ok(left)
+}
+
+/// The partition's rows that differ from a snapshot's within a range of [`Relation::written`], and those with its
+/// alias.
+pub(crate) fn stale_rows(
+    aliases: &Aliases,
+    part: PartitionId,
+    relations: Vec<Relation>,
+    differences: &Differences,
+    written: Range<u64>,
+) -> Sweep {
+    let (everywhere, mut tables) = (Differences::default(), Vec::new());
+    for label in aliases.labels(part) {
+        let (rows, differences) =
+            (Aliases::default().rows_of(label), if label == part { differences } else { &everywhere });
+        let conditions =
+            relations.iter().filter_map(|relation| Some((*relation, differences.condition(*relation, &written)?)));
+        tables.extend(conditions.map(|(relation, condition)| (relation, format!("{rows} AND {condition}").into())));
+    }
+    Sweep::new(tables)
+}
+
+/// Appends rows of a snapshot's file to a relation of `physical`.
+pub(crate) fn append_rows(
+    shared: &Shared,
+    connection: &Connection,
+    manifest: &Manifest,
+    relation: Relation,
+    physical: Option<&PhysicalTable>,
+    batch: &RecordBatch,
+) -> Result<(), Fault> {
+    let sent = manifest.tables.iter().find(|table| table.id == relation.table());
+    let (physical, sent) = physical.zip(sent).ok_or_else(wrong_columns)?;
+    let (layout, hidden) = (physical.layout(sent.version), relation.hidden().len());
+    let rows = physical_rows(manifest.partition, &layout, hidden - 1, sent.columns.len(), batch)?;
+    let rows = shared.schemas.pads.pad(sent.id, rows, hidden)?;
+    conversion::append(connection, relation, &physical.definition, &layout.definition, &rows)
 }
 
 fn part_column(part: PartitionId, rows: usize) -> (Arc<Field>, ArrayRef) {

@@ -9,9 +9,12 @@ use std::fmt;
 use bytes::{BufMut, Bytes};
 use raftduck_model::codec::{DecodeError, Reader, Write};
 use raftduck_model::{Feature, LogId, LogTime, PartitionId, SchemaVersion, Table, TableId};
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::relation::Relation;
+
+use crate::fault::Fault;
 
 pub(crate) const FILE: &str = "manifest";
 /// The size limit of a manifest. Thousands of versions of the widest table fit.
@@ -48,7 +51,7 @@ pub(crate) struct Manifest {
     pub files: Vec<DataFile>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct DataFile {
     pub content: Content,
     /// Its position among the files with the same content.
@@ -60,7 +63,8 @@ pub(crate) struct DataFile {
 }
 
 /// The kind of rows in a file.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Content {
     /// Idempotency keys.
     Keys,
@@ -83,6 +87,13 @@ impl Content {
 }
 
 impl DataFile {
+    pub(crate) fn check_rows(&self, found: u64) -> Result<(), Fault> {
+        if found == self.rows {
+            return Ok(());
+        }
+        Err(Fault::Statement(format!("{} holds {found} rows, and its manifest says {}", self.name(), self.rows)))
+    }
+
     /// The file's name. It is derived from the content, so a manifest cannot name a file outside of the folder.
     pub(crate) fn name(&self) -> String {
         format!("{}-{}.parquet", self.content, self.number)
@@ -101,6 +112,11 @@ impl fmt::Display for Content {
 }
 
 impl Manifest {
+    pub(crate) fn empty(partition: PartitionId) -> Self {
+        let (time, membership, tables, versions, files) = Default::default();
+        Self { partition, last: None, time, membership, tables, versions, files }
+    }
+
     /// Every version of every table, older versions first, in the form for a cluster of this level: see [`older`].
     pub(crate) fn every_version(&self, level: u32) -> impl Iterator<Item = Table> {
         self.versions.iter().filter_map(move |(id, version)| {

@@ -145,6 +145,11 @@ impl Checkpoints {
         }
     }
 
+    /// The same for rows that come from no log. The limit of rows only bounds what a restart has to replay.
+    pub(crate) fn note_unlogged(&self, options: &StoreOptions, bytes: u64) {
+        self.note(options, bytes, 1);
+    }
+
     /// Makes a checkpoint due after this time, unless that is set anew before.
     pub(crate) fn begin_after(&self, pause: Duration) {
         let deadline = Instant::now() + pause;

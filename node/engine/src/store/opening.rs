@@ -1,6 +1,6 @@
 //! Opens a store's folder and file, and loads its state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use duckdb::Connection;
 use raftduck_model::{PartitionId, Stamp, TableId};
 
 use crate::apply::aliases::Aliases;
-use crate::apply::catalog::{Catalog, KnownSchemas};
+use crate::apply::catalog::{Catalog, KnownSchemas, staging_id};
 use crate::apply::keys::KeyIndex;
 use crate::apply::schema_change;
 use crate::fault::Fault;
@@ -204,6 +204,7 @@ fn read_file(file: &Path, options: &StoreOptions) -> Result<OpenedFile, Fault> {
 
 /// Compares each partition's rows with its applied index. A checkpoint contains both as of the same moment. So a row of
 /// a later entry means that the file is inconsistent: applying the log would write rows twice, or has left some out.
+/// Only staged rows may be ahead.
 pub(crate) fn contradictions(
     connection: &Connection,
     tables: impl Iterator<Item = TableId>,
@@ -211,6 +212,7 @@ pub(crate) fn contradictions(
     stamp: impl Fn(PartitionId) -> Stamp,
 ) -> Result<BTreeMap<PartitionId, String>, Fault> {
     let (mut found, aliases) = (BTreeMap::new(), system_tables::read_aliases(connection)?);
+    let known = BTreeSet::from_iter(system_tables::read_versions(connection)?.into_iter().map(|(part, ..)| part));
     for table in tables {
         for (label, last) in system_tables::read_last_rows(connection, table)? {
             let part = if applied.contains_key(&label) { label } else { aliases.owner(label) };
@@ -221,7 +223,7 @@ pub(crate) fn contradictions(
             } else {
                 applied.contains_key(&part) && written <= stamp(part)
             };
-            if !is_applied {
+            if !is_applied && !known.contains(&staging_id(label)) {
                 found.entry(part).or_insert_with(|| {
                     format!("table {table} has rows of entry {last}, and the partition is applied up to {index}")
                 });

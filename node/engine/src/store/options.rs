@@ -61,10 +61,9 @@ pub struct StoreOptions {
     pub waiting_queries: usize,
     /// Whether entries are applied while a checkpoint is written. A small store does not have the memory for both.
     pub applies_during_checkpoints: bool,
-    /// How long any read transaction may stay open, whatever timeout its query has.
+    /// How long a query may read, whatever its timeout is, and how long a copy may keep a checkpoint from beginning.
     pub longest_query: Duration,
-    /// How long an export's read transaction may stay open.
-    pub longest_export: Duration,
+
     /// How much memory the last changes of keys and jobs may take, in bytes. They are kept for clients that watch keys.
     /// All partitions have equal shares.
     pub history_bytes: usize,
@@ -106,7 +105,7 @@ impl StoreOptions {
             concurrent_queries,
             waiting_queries: 64,
             longest_query: limits::STATEMENT_TIME,
-            longest_export: Duration::from_secs(1_800),
+
             history_bytes: 96 << 20,
             history_age: Duration::MAX,
             keys_per_partition: limits::KEYS_PER_PARTITION,

@@ -18,6 +18,7 @@ use crate::error::StoreHalted;
 use crate::fault::Fault;
 use crate::query::running::RunningQueries;
 use crate::scratch::trial::TableValidator;
+use crate::snapshot::incoming::Incoming;
 use crate::store::attachment::Attachment;
 use crate::store::checkpoints::Checkpoints;
 use crate::store::damage::Damage;
@@ -72,6 +73,8 @@ pub(crate) struct Shared {
     /// [`crate::apply::sweep`].
     pub tombstones: Mutex<Option<(PartitionId, TableId)>>,
     pub aliases: Mutex<Aliases>,
+    /// The streamed snapshots that may still be installed. Only the apply thread changes this.
+    pub incoming: Mutex<BTreeMap<PartitionId, Arc<Incoming>>>,
     pub vacuum: VacuumBacklog,
     pub buffer: WriteBuffer,
     pub sort_keys: Mutex<Arc<SortKeys>>,
@@ -100,6 +103,7 @@ impl Shared {
             shortage: Mutex::default(),
             tombstones: Mutex::default(),
             aliases: Mutex::new(found.aliases),
+            incoming: Mutex::default(),
             vacuum: VacuumBacklog::default(),
             buffer: WriteBuffer::default(),
             sort_keys: Mutex::default(),

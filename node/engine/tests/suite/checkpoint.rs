@@ -86,7 +86,7 @@ async fn a_checkpoint_after_a_table_change_waits_for_older_readers_and_nothing_e
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn checkpoints_are_written_although_tables_change_between_overlapping_queries() {
     const LONGEST: Duration = Duration::from_secs(1);
-    let (_folder, store) = fresh_with(|options| (options.longest_query, options.longest_export) = (LONGEST, LONGEST));
+    let (_folder, store) = fresh_with(|options| options.longest_query = LONGEST);
     apply(&store, 1, 1, set_schema(&events())).await;
     let change = |index: u64| {
         let (id, name) = (TableId(index as u32), format!("t{index}"));

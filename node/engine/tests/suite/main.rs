@@ -22,6 +22,7 @@ mod rewrite;
 mod size;
 mod snapshots;
 mod splits;
+mod streams;
 mod support;
 mod transactions;
 mod unapplied;

@@ -263,13 +263,3 @@ async fn a_finished_export_that_is_never_received_leaves_no_files() {
     drop(untaken);
     assert_eq!(files(&folder.path().join("rows/exports")).len(), 1);
 }
-
-#[tokio::test]
-async fn an_export_that_takes_too_long_is_ended() {
-    let (folder, store) = fresh_with(|options| options.longest_export = Duration::ZERO);
-    apply(&store, 1, 1, set_schema(&events())).await;
-    apply(&store, 1, 2, insert(&events(), 1, &rows(0, 100))).await;
-    let error = store.export(ONE).await.unwrap_err();
-    assert!(matches!(error, ExportError::Timeout), "{error}");
-    assert!(files(&folder.path().join("rows/exports")).is_empty());
-}

@@ -25,7 +25,7 @@ use raftduck_txn::{Ledger, Verdict, Visibility};
 use tempfile::TempDir;
 
 use crate::memory::widest;
-use crate::support::snapshot::ONE;
+use crate::support::snapshot::{ONE, Streamed};
 use crate::support::*;
 
 /// Each key's value, which is the number of the write.
@@ -175,6 +175,25 @@ impl Replica {
         } else {
             self.store.install(ONE, &exported.folder).await.unwrap();
         }
+    }
+
+    /// Goes on with a replica that was `behind` by so many entries, and whose first stream ended after so many
+    /// `pieces`.
+    async fn catch_up(&mut self, behind: usize, pieces: usize, by_log: bool) {
+        let folder = tempfile::tempdir().unwrap();
+        let store = open_eager(folder.path());
+        apply_all(&store, 1, 1, self.log[..self.log.len().saturating_sub(behind)].to_vec()).await;
+        Streamed::between(&self.store, &store).await.stage(&store, pieces).await;
+        close(store);
+        let store = open_eager(folder.path());
+        assert_eq!(store.inconsistent(ONE), None);
+        if by_log {
+            apply_all(&store, 1, 1, self.log.clone()).await;
+        } else {
+            Streamed::between(&self.store, &store).await.install(&store).await;
+        }
+        store.checkpoint().await.unwrap();
+        (self.store, self.folder) = (store, folder);
     }
 
     async fn alter(&mut self) {
@@ -340,6 +359,11 @@ enum Step {
     Copy {
         to_new_store: bool,
     },
+    CatchUp {
+        behind: usize,
+        pieces: usize,
+        by_log: bool,
+    },
     Checkpoint,
     Crash,
 }
@@ -357,6 +381,8 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Step::Expire),
         2 => Just(Step::Alter),
         1 => any::<bool>().prop_map(|to_new_store| Step::Copy { to_new_store }),
+        1 => (0..12_usize, 3..9_usize, prop::bool::weighted(0.3))
+            .prop_map(|(behind, pieces, by_log)| Step::CatchUp { behind, pieces, by_log }),
         1 => Just(Step::Checkpoint),
         1 => Just(Step::Crash),
     ]
@@ -445,6 +471,7 @@ impl Model {
             }
             (Step::Alter, _) => replica.alter().await,
             (Step::Copy { to_new_store }, _) => replica.copy(to_new_store).await,
+            (Step::CatchUp { behind, pieces, by_log }, _) => replica.catch_up(behind, pieces, by_log).await,
             (Step::Checkpoint, _) => replica.store.checkpoint().await.unwrap(),
             (Step::Crash, _) => replica.crash().await,
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftduck_consensus::StateMachine;
-use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot};
+use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot, Streaming};
 use raftduck_model::{LogIndex, ReplicaId};
 use tokio::sync::watch;
 
@@ -57,6 +57,10 @@ impl StateMachine for Gate {
 
     fn snapshot(&self) -> BoxFuture<'_, io::Result<Snapshot>> {
         self.rows.snapshot()
+    }
+
+    fn streaming(&self) -> Option<&dyn Streaming> {
+        self.rows.streaming()
     }
 
     fn verify<'a>(&'a self, snapshot: &'a Snapshot) -> BoxFuture<'a, io::Result<()>> {

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot, StateMachine};
-use raftduck_engine::{ApplyBatch, ApplyOutcome, EngineEntry, InstallError, PartOutcome, Store};
+use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot, StateMachine, Streaming};
+use raftduck_engine::{ApplyBatch, ApplyOutcome, EngineEntry, ExportError, Exported, InstallError, PartOutcome, Store};
 use raftduck_model::kv::{KeyEvent, VersionedValue};
-use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, SchemaVersion, Split, TableId, error_chain};
+use raftduck_model::{
+    Feature, KeyDigest, LogId, LogIndex, LogTime, PartitionId, SchemaVersion, Split, TableId, error_chain,
+};
 use raftduck_replica::{AppliedKey, Decision, PartitionRows, Range};
 use raftduck_wire::http::Space;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 /// The delay after a snapshot failed, since the next one is requested at once.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -24,9 +26,8 @@ pub(crate) struct EnginePartition {
 }
 
 impl EnginePartition {
-    /// Exports the partition's state to files, but stops if the volume becomes so full that nothing is acknowledged
-    /// here.
-    async fn export(&self) -> io::Result<Snapshot> {
+    /// Runs an export, but stops if the volume becomes so full that nothing is acknowledged here.
+    async fn export(&self, export: impl Future<Output = Result<Exported, ExportError>>) -> io::Result<Snapshot> {
         let mut space = self.space.clone();
         tokio::select! {
             biased;
@@ -34,16 +35,18 @@ impl EnginePartition {
             Ok(_) = space.wait_for(|space| *space == Space::Spent) => {
                 Err(io::Error::other("the volume has no room for its files"))
             }
-            exported = self.engine.export(self.partition) => match exported {
+            exported = export => match exported {
                 Ok(exported) => Ok(Snapshot::new(exported.last, exported.membership, exported.folder)),
-                Err(error) => {
-                    // The code that logs this error does not print its causes.
-                    let why = error_chain(&error);
-                    self.engine.damage().note(&why);
-                    Err(io::Error::other(why))
-                }
+                Err(error) => Err(self.copy_error(&error)),
             },
         }
+    }
+
+    /// Includes the causes, which the code that logs this error does not print.
+    fn copy_error(&self, error: &(dyn std::error::Error + 'static)) -> io::Error {
+        let why = error_chain(error);
+        self.engine.damage().note(&why);
+        io::Error::other(why)
     }
 }
 
@@ -71,12 +74,16 @@ impl StateMachine for EnginePartition {
 
     fn snapshot(&self) -> BoxFuture<'_, io::Result<Snapshot>> {
         Box::pin(async move {
-            let made = self.export().await;
+            let made = self.export(self.engine.export(self.partition)).await;
             if made.is_err() {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             made
         })
+    }
+
+    fn streaming(&self) -> Option<&dyn Streaming> {
+        Feature::StreamedSnapshots.is_at(self.engine.level()).then_some(self)
     }
 
     fn verify<'a>(&'a self, snapshot: &'a Snapshot) -> BoxFuture<'a, io::Result<()>> {
@@ -96,6 +103,20 @@ impl StateMachine for EnginePartition {
             let installed = self.engine.install(self.partition, snapshot.folder()).await;
             installed.map_err(|error| io::Error::new(install_error_kind(&error), error))
         })
+    }
+}
+
+impl Streaming for EnginePartition {
+    fn inventory(&self) -> BoxFuture<'_, io::Result<Bytes>> {
+        Box::pin(async move { self.engine.inventory(self.partition).await.map_err(|error| self.copy_error(&error)) })
+    }
+
+    fn stream(&self, inventory: Bytes, pieces: mpsc::Sender<Bytes>) -> BoxFuture<'_, io::Result<Snapshot>> {
+        Box::pin(self.export(self.engine.stream(self.partition, inventory, pieces)))
+    }
+
+    fn stage(&self, piece: Bytes) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { self.engine.stage(self.partition, piece).await.map_err(|error| self.copy_error(&error)) })
     }
 }
 
@@ -125,6 +146,7 @@ fn install_error_kind(error: &InstallError) -> io::ErrorKind {
         | InstallError::Damaged(_)
         | InstallError::OtherPartition { .. }
         | InstallError::Behind(_)
+        | InstallError::Superseded
         // The process ends.
         | InstallError::Halted(_) => io::ErrorKind::InvalidData,
         // DuckDB may have failed to read an undamaged file, because of the disk or the memory.
@@ -198,15 +220,18 @@ mod tests {
     #[tokio::test]
     async fn no_snapshot_is_made_on_a_full_volume() {
         let (_folder, partition, sender) = partition(Space::Spent);
-        assert!(partition.export().await.is_err());
+        assert!(partition.export(partition.engine.export(partition.partition)).await.is_err());
         sender.send_replace(Space::Full);
-        assert!(partition.export().await.is_ok(), "what is small is still moved away");
+        assert!(
+            partition.export(partition.engine.export(partition.partition)).await.is_ok(),
+            "what is small is still moved away"
+        );
     }
 
     #[tokio::test]
     async fn damage_of_a_snapshot_is_found_before_it_is_accepted() {
         let (_folder, partition, _space) = partition(Space::Enough);
-        let snapshot = partition.export().await.unwrap();
+        let snapshot = partition.export(partition.engine.export(partition.partition)).await.unwrap();
         assert!(partition.verify(&snapshot).await.is_ok());
         let manifest = snapshot.folder().join("manifest");
         let mut bytes = std::fs::read(&manifest).unwrap();

@@ -1,5 +1,5 @@
-//! `cargo xtask soak`: a steady load for a given time. Its first half has faults and operations. The second has none, since
-//! restarts would hide leaks.
+//! `cargo xtask soak`: a steady load for a given time. Its first half has faults and operations. The second has none,
+//! since restarts would hide leaks.
 
 mod events;
 mod load;

@@ -5,11 +5,13 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use raftduck_consensus::StateMachine;
-use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot};
+use raftduck_consensus::machine::{AppliedState, CommittedEntry, Snapshot, Streaming};
 use raftduck_model::kv::{KeyEvent, StoredKeys, VersionedValue};
 use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, Payload, SchemaVersion, TableId};
 use raftduck_replica::{AppliedKey, PartitionRows, Range};
+use tokio::sync::mpsc;
 
 use super::{MemoryRows, Partition};
 
@@ -22,14 +24,44 @@ const APPLY_LATE: Duration = Duration::from_secs(4);
 pub struct MemoryPartition {
     rows: MemoryRows,
     partition: PartitionId,
+    incoming: Mutex<Incoming>,
+}
+
+#[derive(Default)]
+struct Incoming {
+    /// Each piece begins with this number. An entry or an inventory changes it.
+    stream: u64,
+    state: Vec<u8>,
 }
 
 impl MemoryPartition {
     pub fn new(rows: MemoryRows, partition: PartitionId) -> Self {
-        Self { rows, partition }
+        Self { rows, partition, incoming: Mutex::default() }
+    }
+
+    fn next_stream(&self) -> u64 {
+        let mut incoming = self.incoming.lock();
+        *incoming = Incoming { stream: incoming.stream + 1, state: Vec::new() };
+        incoming.stream
+    }
+
+    fn body_of<'a>(&self, piece: &'a [u8]) -> io::Result<&'a [u8]> {
+        piece
+            .strip_prefix(&self.incoming.lock().stream.to_le_bytes())
+            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the stream has ended"))
+    }
+
+    fn received(&self, snapshot: &Snapshot) -> io::Result<Vec<u8>> {
+        let file = fs::read(snapshot.folder().join(FILE))?;
+        if self.streaming().is_some() {
+            self.body_of(&file).map(|_| self.incoming.lock().state.clone())
+        } else {
+            Ok(file)
+        }
     }
 
     fn apply_now(&self, entries: Vec<CommittedEntry>) -> io::Result<()> {
+        self.next_stream();
         let group = self.partition.group();
         self.rows.update_partition(self.partition, |state| {
             for CommittedEntry { id, payload, done } in entries {
@@ -84,9 +116,22 @@ impl StateMachine for MemoryPartition {
         })
     }
 
+    /// Some partitions are copied as before level 9.
+    fn streaming(&self) -> Option<&dyn Streaming> {
+        (!self.partition.0.is_multiple_of(3)).then_some(self)
+    }
+
+    fn verify<'a>(&'a self, snapshot: &'a Snapshot) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            self.received(snapshot)?;
+            tokio::time::sleep(self.rows.pause(APPLY, APPLY_LATE)).await;
+            Ok(())
+        })
+    }
+
     fn install<'a>(&'a self, snapshot: &'a Snapshot) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
-            let read: Partition = serde_json::from_slice(&fs::read(snapshot.folder().join(FILE))?)?;
+            let read: Partition = serde_json::from_slice(&self.received(snapshot)?)?;
             self.rows.update_partition(self.partition, |state| {
                 *state = read;
                 // Entries that the sender had applied beyond the snapshot's announced end would come again from its
@@ -100,6 +145,28 @@ impl StateMachine for MemoryPartition {
             self.rows.checkpoint();
             Ok(())
         })
+    }
+}
+
+impl Streaming for MemoryPartition {
+    fn inventory(&self) -> BoxFuture<'_, io::Result<Bytes>> {
+        Box::pin(async move { Ok(Bytes::from_owner(self.next_stream().to_le_bytes())) })
+    }
+
+    fn stream(&self, inventory: Bytes, pieces: mpsc::Sender<Bytes>) -> BoxFuture<'_, io::Result<Snapshot>> {
+        Box::pin(async move {
+            let snapshot = self.snapshot().await?;
+            let state = fs::read(snapshot.folder().join(FILE))?;
+            for half in state.chunks(state.len().div_ceil(2)) {
+                pieces.send([&inventory, half].concat().into()).await.map_err(io::Error::other)?;
+            }
+            fs::write(snapshot.folder().join(FILE), inventory)?;
+            Ok(snapshot)
+        })
+    }
+
+    fn stage(&self, piece: Bytes) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { self.body_of(&piece).map(|body| self.incoming.lock().state.extend(body)) })
     }
 }
 

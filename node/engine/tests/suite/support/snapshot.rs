@@ -84,10 +84,38 @@ pub(crate) async fn source() -> (TempDir, Store, Table) {
 
 /// Copies partition 1 of a store into a new store with little memory.
 pub(crate) async fn moved(from: &Store) -> (TempDir, Store) {
-    let exported = from.export(ONE).await.unwrap();
     let (folder, store) = fresh_small(128);
-    store.install(ONE, &exported.folder).await.unwrap();
+    Streamed::between(from, &store).await.install(&store).await;
     (folder, store)
+}
+
+/// A streamed snapshot of partition 1 that is still to be received.
+pub(crate) struct Streamed {
+    pub pieces: Vec<Bytes>,
+    pub folder: PathBuf,
+}
+
+impl Streamed {
+    pub(crate) async fn between(from: &Store, to: &Store) -> Self {
+        let (sender, mut sent) = tokio::sync::mpsc::channel(10_000);
+        let exported = from.stream(ONE, to.inventory(ONE).await.unwrap(), sender).await.unwrap();
+        Self { pieces: std::iter::from_fn(|| sent.try_recv().ok()).collect(), folder: exported.folder }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.pieces.iter().map(Bytes::len).sum()
+    }
+
+    pub(crate) async fn stage(&self, to: &Store, pieces: usize) {
+        for piece in self.pieces.iter().take(pieces) {
+            to.stage(ONE, piece.clone()).await.unwrap();
+        }
+    }
+
+    pub(crate) async fn install(&self, to: &Store) {
+        self.stage(to, usize::MAX).await;
+        to.install(ONE, &self.folder).await.unwrap();
+    }
 }
 
 pub(crate) fn copy(exported: &Exported, to: &Path) -> PathBuf {

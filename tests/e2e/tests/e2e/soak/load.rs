@@ -1,5 +1,5 @@
-//! Inserts, deletes, queries, transfers, keys and jobs at a fixed rate. The amount of data stays the same, and each write is
-//! checked before it is deleted or replaced.
+//! Inserts, deletes, queries, transfers, keys and jobs at a fixed rate. The amount of data stays the same, and each
+//! write is checked before it is deleted or replaced.
 
 use std::ops::Range;
 use std::time::Duration;
