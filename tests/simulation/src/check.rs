@@ -248,9 +248,12 @@ impl Checker {
         state.record("acknowledged", Some(by), &[local.id().0.into(), index.0]);
         let has = |store: StoreId| state.durable.get(&(store, local.id())).is_some_and(|last| last.index >= index.0);
         let on = members.voters.iter().filter(|voter| has(voter.store)).count();
+        // One voter is added in a single step. An entry that was committed before only has to be in every new majority.
+        let is_earlier = members.at.is_some_and(|changed| index.0 < changed.index);
+        let needed = (members.voters.len() + usize::from(!is_earlier)).div_ceil(2);
         // During a joint membership, a majority of both sets of voters is needed, and `members` does not separate these
         // sets.
-        if !members.joint && 2 * on <= members.voters.len() {
+        if !members.joint && on < needed {
             let voters = members.voters.len();
             state.fail(format!(
                 "6: {by} acknowledges entry {index} of group {}, which is on the disks of {on} of {voters} voters",
