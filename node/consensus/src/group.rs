@@ -211,6 +211,16 @@ impl Group {
         self.0.log.promised().map(|leader| (leader.term, ReplicaId(leader.node_id)))
     }
 
+    /// Begins an election now if this follower knows no leader, with a pre-vote.
+    pub fn campaign(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if matches!(*self.0.status.borrow(), Status { role: Role::Follower, leader: None, .. }) {
+                // A replica that has stopped needs no leader.
+                let _ = self.0.raft.trigger().elect(true).await;
+            }
+        })
+    }
+
     /// Tells the followers the commit index now, for a read that waits there. Otherwise they get it with later entries or
     /// a heartbeat.
     pub fn announce_commit_index(&self) {

@@ -17,6 +17,7 @@ pub(crate) mod options;
 pub(crate) mod run_layout;
 pub(crate) mod shared;
 pub(crate) mod size;
+mod splits;
 pub(crate) mod state;
 pub(crate) mod stats;
 pub(crate) mod vacuum;
@@ -28,11 +29,10 @@ use std::thread::JoinHandle;
 use std::{fs, io};
 
 use parking_lot::Mutex;
-use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Split, Table, TableId};
+use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
 use raftduck_txn::Visibility;
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::apply::divide::Divided;
 use crate::apply::entry::ApplyBatch;
 use crate::apply::failed_entries::BlockedEntry;
 use crate::apply::{Applier, Job, sweep};
@@ -346,22 +346,6 @@ impl Store {
         self.send(Job::Remove { part: partition, finished })?;
         let request = done.await.map_err(|_| self.0.shared.halted())?;
         self.0.shared.checkpoints.wait_for_request(request).await.map_err(|_| self.0.shared.halted())
-    }
-
-    /// Divides the rows that a partition has now for its next split, so that the cut has little left to do. Entries are applied
-    /// between the steps, and no query can tell. If the future is dropped, another call goes on from there.
-    pub async fn prepare_split(&self, split: Split) -> Result<(), Fault> {
-        let upto = self.partition(split.parent).applied().index();
-        loop {
-            let divided = self.step("preparing a split", move |applier| applier.divide_if_room(split, upto)).await;
-            match divided.map_err(|halted| Fault::Storage(halted.0))?.map_err(Fault::Statement)? {
-                Divided::All => return Ok(()),
-                Divided::Some => {}
-                Divided::NeedsCheckpoint => {
-                    self.checkpoint().await.map_err(|error| Fault::Storage(error.to_string()))?
-                }
-            }
-        }
     }
 
     /// The cluster's level. The file is written in a format that all releases of this level can read.

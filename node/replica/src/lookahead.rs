@@ -12,6 +12,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicIsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -294,6 +295,10 @@ impl PartitionRows for Lookahead {
 
     fn prepare_split(&self, split: Split) -> BoxFuture<'_, io::Result<()>> {
         self.applied.prepare_split(split)
+    }
+
+    fn expect_cut(&self, time: Duration) -> BoxFuture<'_, ()> {
+        self.applied.expect_cut(time)
     }
 }
 

@@ -106,6 +106,11 @@ pub trait PartitionRows: StateMachine {
     fn prepare_split(&self, _split: Split) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async { Ok(()) })
     }
+
+    /// Waits for other work that would delay a cut, and postpones more of it for at most this time.
+    fn expect_cut(&self, _time: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
 }
 
 /// The most keys in one read, during which all keys of the partition are locked. The caller parses them on a

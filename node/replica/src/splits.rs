@@ -3,12 +3,15 @@
 //! One rule underlies this module: a store never has a partition from before a cut together with that cut's child, since
 //! both would have the same rows.
 
+use std::time::Duration;
+
 use raftduck_model::meta::Meta;
-use raftduck_model::{GroupId, LogIndex, PartitionId, ReplicaId};
+use raftduck_model::{GroupId, LogIndex, PartitionId, ReplicaId, Split};
 use tokio::time::Instant;
 
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
+use crate::rows::PartitionRows;
 use crate::watch::Watch;
 
 mod gate;
@@ -16,6 +19,9 @@ mod inherit;
 
 pub(crate) use self::gate::Gate;
 pub(crate) use self::inherit::{awaits_cut, inherit, replay_cuts};
+
+/// How long a leader waits for the other voters before it logs a cut.
+pub(crate) const CUT_NOTICE: Duration = Duration::from_secs(5);
 
 /// The last cut of a partition that was made before this replica was added. Its state has to begin there or later.
 pub(crate) fn floor(meta: &Meta, partition: PartitionId, replica: ReplicaId) -> Option<LogIndex> {
@@ -67,4 +73,21 @@ pub(crate) async fn catch_up(
             None => return Err(behind),
         }
     }
+}
+
+/// The first split of a partition that this store has, if its replica is ready for it.
+pub(crate) fn next_split(member: &Member, meta: &Meta) -> Option<(Split, LocalReplica)> {
+    let split = meta.pending_splits().find(|split| meta.replica_on(split.parent.group(), member.store).is_some())?;
+    let local = member.group(split.parent.group())?;
+    (local.group.applied().is_some() && local.is_current() && has_all_cuts(meta, &local)).then_some((split, local))
+}
+
+/// Does all that can be done before the cut with this number is logged, since writes pause from then on.
+pub(crate) async fn expect_cut(member: &Member, number: u32) -> Option<()> {
+    let (split, local) =
+        next_split(member, &Watch::start(member).latest()).filter(|(split, _)| split.number == number)?;
+    let rows = local.rows.as_ref()?;
+    rows.expect_cut(2 * CUT_NOTICE).await;
+    local.group.wait_applied(rows.position()?).await.ok()?;
+    rows.prepare_split(split).await.ok()
 }

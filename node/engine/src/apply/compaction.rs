@@ -181,7 +181,7 @@ impl Applier {
         let policy = Policy { group_rows: shared.attachment.max_group_rows(), is_eager };
         let idle = if is_eager { POLL_INTERVAL } else { IDLE_INTERVAL };
         self.compactor.pause(idle, idle);
-        if !Feature::Compaction.is_at(shared.schemas.level()) {
+        if !Feature::Compaction.is_at(shared.schemas.level()) || shared.checkpoints.is_held() {
             return Ok(());
         }
         let Some((table, task)) = self.next_task(policy) else {

@@ -50,7 +50,7 @@ impl Applier {
         self.publish(of_parent);
         drop(committed);
         self.compactor.forget(split.parent, &shared);
-        shared.checkpoints.request();
+        shared.checkpoints.request_now();
         Ok(ApplyOutcome::Done)
     }
 }

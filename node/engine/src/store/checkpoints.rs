@@ -68,6 +68,9 @@ struct PendingWork {
     deadline: Option<Instant>,
     requests: u64,
     stop: bool,
+    /// See [`Checkpoints::hold`].
+    held_until: Option<Instant>,
+    is_running: bool,
 }
 
 impl PendingWork {
@@ -79,6 +82,10 @@ impl PendingWork {
         self.bytes += bytes;
         self.rows += rows;
         is_first || self.is_large(options)
+    }
+
+    fn hold(&self) -> Option<Instant> {
+        self.held_until.filter(|end| !self.stop && Instant::now() < *end)
     }
 
     fn is_large(&self, options: &StoreOptions) -> bool {
@@ -173,6 +180,26 @@ impl Checkpoints {
         due.requests
     }
 
+    /// Keeps checkpoints from beginning for a time. Only the first call after a checkpoint counts, so they cannot
+    /// starve.
+    pub(crate) fn hold(&self, time: Duration) {
+        self.due.lock().held_until.get_or_insert(Instant::now() + time);
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.due.lock().hold().is_some()
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.due.lock().is_running
+    }
+
+    /// Like [`Self::request`], and ends a hold.
+    pub(crate) fn request_now(&self) -> u64 {
+        self.due.lock().held_until = Some(Instant::now());
+        self.request()
+    }
+
     /// The number of requests so far.
     #[cfg(test)]
     pub(crate) fn requests(&self) -> u64 {
@@ -251,14 +278,20 @@ impl Checkpoints {
     /// end.
     pub(crate) fn wait(&self, options: &StoreOptions) -> Option<u64> {
         let mut due = self.due.lock();
+        due.is_running = false;
         loop {
+            if let Some(end) = due.hold() {
+                self.changed.wait_until(&mut due, end);
+                continue;
+            }
             let deadline = due.since.map(|since| since + options.checkpoint_age).into_iter().chain(due.deadline).min();
             let is_due = due.is_large(options)
                 || deadline.is_some_and(|deadline| deadline <= Instant::now())
                 || due.requests > *self.completed.borrow()
                 || (due.stop && due.since.is_some());
             if is_due {
-                *due = PendingWork { requests: due.requests, stop: due.stop, ..PendingWork::default() };
+                *due =
+                    PendingWork { requests: due.requests, stop: due.stop, is_running: true, ..PendingWork::default() };
                 return Some(due.requests);
             }
             if due.stop {

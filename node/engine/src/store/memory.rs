@@ -58,7 +58,7 @@ impl Shared {
                     tries += 1;
                     let interrupted = self.running.interrupt_longest();
                     if tries == 1 {
-                        self.checkpoints.request();
+                        self.checkpoints.request_now();
                     }
                     // Use no text as the key, since the error contains numbers that differ each time.
                     if self.shortage.lock().is_due("", Instant::now()) {
@@ -166,7 +166,7 @@ impl Shared {
     pub(crate) fn wait_for_memory(&self, connection: &Connection) -> Result<(), Fault> {
         let is_full = || Ok::<_, Fault>(self.is_full(self.add_uncheckpointed(connection, 0)?));
         while is_full()? {
-            let (asked, request) = (Instant::now(), self.checkpoints.request());
+            let (asked, request) = (Instant::now(), self.checkpoints.request_now());
             while self.checkpoints.should_wait(request, asked, CHECKPOINT_PATIENCE) && is_full()? {
                 std::thread::sleep(POLL_INTERVAL);
             }

@@ -1,8 +1,11 @@
 //! A partition between the division of its rows and its cut, and its halves afterwards.
 
+use std::time::Duration;
+
 use raftduck_engine::{QuerySpec, Store};
 use raftduck_model::hash::{KeyValue, key_hash};
 use raftduck_model::{CommandBody, PartitionId, Split};
+use tokio::time::timeout;
 
 use crate::support::snapshot::{ONE, moved, source, state, wider};
 use crate::support::*;
@@ -52,4 +55,16 @@ async fn an_install_and_a_removal_take_divided_rows_too() {
     store.prepare_split(SPLIT).await.unwrap();
     store.remove(ONE).await.unwrap();
     assert_eq!(stored().await, 0);
+}
+
+#[tokio::test]
+async fn checkpoints_wait_for_an_expected_cut_but_not_for_ever() {
+    let ((_folder, store, _), short, long) = (source().await, Duration::from_millis(300), Duration::from_secs(60));
+    store.expect_cut(10 * long).await;
+    assert!(timeout(short, store.checkpoint()).await.is_err());
+    apply(&store, 1, 11, command(12, CommandBody::Cut(SPLIT))).await;
+    timeout(long, store.checkpoint()).await.unwrap().unwrap();
+    store.expect_cut(short).await;
+    store.expect_cut(10 * long).await;
+    timeout(long, store.checkpoint()).await.unwrap().unwrap();
 }

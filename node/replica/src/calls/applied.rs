@@ -9,11 +9,18 @@ use tokio::time::timeout;
 
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
+use crate::splits;
 
 /// How long a hurried store may take to apply what it has held back.
 const APPLY_TIME: Duration = Duration::from_millis(10);
 
-pub(crate) async fn applied(member: &Member, AppliedRequest { partitions, hurry }: AppliedRequest) -> AppliedResponse {
+pub(crate) async fn applied(
+    member: &Member,
+    AppliedRequest { partitions, hurry, cut }: AppliedRequest,
+) -> AppliedResponse {
+    if cut > 0 {
+        splits::expect_cut(member, cut).await;
+    }
     let held: Vec<LocalReplica> = partitions.into_iter().filter_map(|id| member.group(GroupId(id))).collect();
     if hurry {
         let committed =

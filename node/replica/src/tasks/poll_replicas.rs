@@ -31,7 +31,7 @@ pub(crate) async fn run(member: Arc<Member>) {
         let groups: BTreeMap<GroupId, LedGroup> = led.iter().map(|local| (local.id(), describe(local))).collect();
         calls.retain(|_, call| !call.is_finished());
         for (store, partitions) in followers(&groups, member.store) {
-            let ask = || tokio::spawn(ask(member.clone(), store, AppliedRequest { partitions, hurry }));
+            let ask = || tokio::spawn(ask(member.clone(), store, AppliedRequest { partitions, hurry, cut: 0 }));
             calls.entry(store).or_insert_with(ask);
         }
         let rows = led.iter().filter(|_| hurry).filter_map(|local| local.rows.as_deref());

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftduck_model::meta::{Meta, MetaCommand};
+use futures::future::{join, join_all};
+use raftduck_model::meta::MetaCommand;
 use raftduck_model::placement::SplitReport;
-use raftduck_model::{LogThrottle, Split};
+use raftduck_model::{LogThrottle, Split, StoreId};
 use raftduck_wire::http::Space;
+use raftduck_wire::proto::store::AppliedRequest;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::rows::PartitionRows;
-use crate::splits::has_all_cuts;
+use crate::splits::{CUT_NOTICE, expect_cut, next_split};
 use crate::watch::Watch;
 
 /// How often new rows are divided while a split waits for its cut. The cut has to divide the rest.
@@ -21,7 +23,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY: Duration = Duration::from_millis(25);
 
 pub(crate) async fn run(member: Arc<Member>) {
     tokio::join!(prepare_splits(&member), make_cuts(&member));
@@ -38,7 +40,11 @@ async fn prepare_splits(member: &Member) {
             ..SplitReport::default()
         };
         let mut pause = if meta.pending_splits().next().is_some() { INTERVAL } else { IDLE_INTERVAL };
-        if let Some((split, rows)) = next_split(member, &meta).and_then(|(split, local)| Some((split, local.rows?))) {
+        // A cut must not wait behind the steps of the next split.
+        let is_cutting = meta.open_split().is_some_and(|split| member.group(split.parent.group()).is_some());
+        if !is_cutting
+            && let Some((split, rows)) = next_split(member, &meta).and_then(|(split, local)| Some((split, local.rows?)))
+        {
             report.lacks_room = lacks_room(member, bytes).await;
             let prepare = async {
                 if report.lacks_room {
@@ -88,13 +94,6 @@ fn partitions_here(member: &Member) -> u64 {
     member.registry.all().iter().filter(|(group, _)| group.partition().is_some()).count() as u64
 }
 
-/// The first split of a partition that this store has, if its replica is ready for it.
-fn next_split(member: &Member, meta: &Meta) -> Option<(Split, LocalReplica)> {
-    let split = meta.pending_splits().find(|split| meta.replica_on(split.parent.group(), member.store).is_some())?;
-    let local = member.group(split.parent.group())?;
-    (local.group.applied().is_some() && local.is_current() && has_all_cuts(meta, &local)).then_some((split, local))
-}
-
 async fn make_cuts(member: &Member) {
     let mut watch = Watch::start(member);
     loop {
@@ -104,17 +103,28 @@ async fn make_cuts(member: &Member) {
         if let Some((split, local)) = &led {
             cut(member, local, *split).await;
         }
-        watch.changed(meta.growth.is_cutting.then_some(RETRY)).await;
+        // Otherwise, the child's writes would wait for an election timeout.
+        if let Some(split) = meta.open_split()
+            && let Some(child) = member.group(split.child.group())
+            && member.group(split.parent.group()).is_some_and(|parent| parent.is_ready())
+        {
+            child.group.campaign().await;
+            // Another pre-vote before the answers would begin a second election.
+            sleep(RETRY).await;
+        }
+        watch.changed(meta.open_split().map(|_| RETRY)).await;
     }
 }
 
 /// One attempt. The log and the map show what is left for the next.
 async fn cut(member: &Member, local: &LocalReplica, split: Split) -> Option<()> {
     if local.lineage().generation() < split.number {
-        // Writes pause from the proposal until the cut is applied, so all that can be done is done before.
-        local.rows.as_ref()?.prepare_split(split).await.ok()?;
+        let others = local.group.members().voters.into_iter().filter(|voter| voter.store != member.store);
+        let notices = timeout(CUT_NOTICE, join_all(others.map(|voter| announce_cut(member, voter.store, split))));
+        join(expect_cut(member, split.number), notices).await.0?;
         let mut proposal = local.leadership().filter(|leadership| leadership.generation() < split.number)?.cut(split);
         timeout(PROPOSAL_TIMEOUT, proposal.committed()).await.ok()?.ok()?;
+        local.group.announce_commit_index();
         proposal.applied().await.ok()?;
     }
     let index = local.lineage().cut_after(split.number - 1)?;
@@ -122,4 +132,11 @@ async fn cut(member: &Member, local: &LocalReplica, split: Split) -> Option<()> 
     member.propose_meta(&report, Instant::now() + PROPOSAL_TIMEOUT).await.ok()?.ok()?;
     tracing::info!(parent = %split.parent, child = %split.child, %index, "a partition has split");
     Some(())
+}
+
+/// Returns when the store is ready for the cut, or cannot be reached.
+async fn announce_cut(member: &Member, store: StoreId, split: Split) {
+    if let Ok(mut client) = member.directory.client(store) {
+        let _ = client.applied(AppliedRequest { cut: split.number, ..AppliedRequest::default() }).await;
+    }
 }

@@ -195,6 +195,10 @@ impl PartitionRows for EnginePartition {
         self.engine.partition(self.partition).checkpointed()
     }
 
+    fn expect_cut(&self, time: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(self.engine.expect_cut(time))
+    }
+
     fn prepare_split(&self, split: Split) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move { self.engine.prepare_split(split).await.map_err(io::Error::other) })
     }
