@@ -58,7 +58,7 @@ async fn after_tables_changed_the_next_transaction_asks_what_duckdb_holds() {
     }
     let exported = store.export(PART).await.unwrap();
     store.install(PART, &exported.folder).await.unwrap();
-    assert!(is_asked(), "after a snapshot");
+    assert!(!is_asked(), "an install has asked by itself, after its last step");
 }
 
 /// The log repeats such changes after a restart, which docs/internals/storage.md limits.
