@@ -71,18 +71,18 @@ pub(crate) fn exempt<T>(copy: impl FnOnce() -> T) -> T {
 #[unsafe(export_name = "_ZN6duckdb9Allocator15DefaultAllocateEPNS_20PrivateAllocatorDataEm")]
 extern "C" fn allocate(_private: *mut u8, bytes: u64) -> *mut u8 {
     /// Other threads may take the room first, until one of their own allocations fails.
-    const ATTEMPTS: usize = 64;
+    const ATTEMPTS: u64 = 64;
     unsafe extern "C" {
         safe fn duckdb_je_malloc(bytes: u64) -> *mut u8;
     }
-    for _ in 0..ATTEMPTS {
+    for attempt in 1..=ATTEMPTS {
         let block = duckdb_je_malloc(bytes);
         if !block.is_null() || !IS_EXEMPT.get() {
             return block;
         }
         if let Some(original) = &*ORIGINAL.lock() {
-            // jemalloc rounds sizes up, and needs room for its own records.
-            allow(bytes.saturating_add(MIN_HEADROOM_BYTES).saturating_mul(2), original);
+            // jemalloc rounds sizes up, and keeps its own records in blocks of growing size.
+            allow(bytes.saturating_add(attempt * MIN_HEADROOM_BYTES).saturating_mul(2), original);
         }
     }
     std::ptr::null_mut()
@@ -130,8 +130,11 @@ mod tests {
         let mut limit = AllocationLimit::new(|| Some(0));
         limit.update();
         appendable::write_chunk(Some(&rows), &mut chunk).unwrap();
-        assert!(allocate(std::ptr::null_mut(), 1 << 30).is_null());
+        // jemalloc makes new records for each GiB of addresses. These blocks are not written, so they take no memory.
+        let has_records = (0..4096).all(|_| !exempt(|| allocate(std::ptr::null_mut(), 1 << 20)).is_null());
+        let is_limited = allocate(std::ptr::null_mut(), 1 << 30).is_null();
         limit.lift();
+        assert_eq!((has_records, is_limited), (true, true));
         assert_eq!(chunk.len(), 1_000);
     }
 }
