@@ -191,12 +191,8 @@ impl Applier {
         self.steps_until.max(Instant::now() + SHORTEST_STEP)
     }
 
-    /// Whether long work should wait for a checkpoint, to leave enough memory for entries.
     pub(crate) fn needs_checkpoint(&self) -> Result<bool, Fault> {
-        let shared = &self.shared;
-        shared.force_memory_check();
-        let held = shared.with_retries(|| shared.add_uncheckpointed(&self.connection, 0))?;
-        Ok(held > shared.options.memory_bytes / 4 || shared.attachment.is_too_wide(shared.schemas.widest()))
+        self.shared.with_retries(|| self.shared.needs_checkpoint(&self.connection))
     }
 
     /// Makes sure that these rows are in the file, and that none is being moved.

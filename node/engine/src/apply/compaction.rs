@@ -287,9 +287,7 @@ impl Applier {
 
 /// Whether a step leaves enough for entries, so that neither a query is ended nor a row refused because of it.
 fn has_room(shared: &Shared, connection: &Connection) -> Result<bool, Fault> {
-    shared.force_memory_check();
-    Ok(shared.add_uncheckpointed(connection, 0)? <= shared.options.memory_bytes / 4
-        && !shared.attachment.is_too_wide(shared.schemas.widest())
+    Ok(!shared.needs_checkpoint(connection)?
         && (shared.options.compaction == Compaction::Eager || shared.checkpoints.has_spare_room()))
 }
 

@@ -147,6 +147,13 @@ impl Shared {
         self.uncheckpointed.fetch_max(self.options.memory_bytes, Relaxed);
     }
 
+    /// Whether long work should wait for a checkpoint, to leave enough memory for entries.
+    pub(crate) fn needs_checkpoint(&self, connection: &Connection) -> Result<bool, Fault> {
+        self.force_memory_check();
+        Ok(self.add_uncheckpointed(connection, 0)? > self.options.memory_bytes / 4
+            || self.attachment.is_too_wide(self.schemas.widest()))
+    }
+
     /// Whether this is so much that the next transaction has to wait for a checkpoint.
     pub(crate) fn is_full(&self, uncheckpointed: u64) -> bool {
         uncheckpointed > self.options.memory_bytes / 2
