@@ -90,6 +90,35 @@ async fn privileged_a_store_whose_disk_is_full_loses_nothing_and_comes_back() ->
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "mounts: cargo xtask privileged"]
+async fn privileged_a_split_waits_for_room_and_names_the_worker() -> Result<()> {
+    let small = SmallVolume::mount()?;
+    let (data, filler) = (small.path().join("data"), small.path().join("filler"));
+    let config = ClusterConfig { partitions: 2, ..ClusterConfig::default() };
+    let cluster = Cluster::start_with_data(config, |number| (number == 0).then(|| data.clone())).await?;
+    let client = cluster.retrying_client()?;
+    client.ddl("CREATE TABLE t (id BIGINT) PARTITIONED BY (id)").await?;
+    let insert = SqlRequest::new("INSERT INTO t FROM range(1000)");
+    client.insert_sql(&insert, None).await?;
+    fill_to(&filler, 88)?;
+    let is_full = async || cluster.status().await.ok()?.stores.into_iter().find(|store| store.nearly_full);
+    let full = wait::until("the volume is nearly full", TIMEOUT, is_full).await?;
+
+    cluster.resize(&["--partitions=4", "--no-wait"]).await?;
+    let notice = format!("a split waits for room on the volume of {}", full.address);
+    wait::until(&notice, TIMEOUT, async || cluster.status().await.ok()?.resizing.contains(&notice).then_some(()))
+        .await?;
+    client.insert_sql(&insert, None).await?;
+    assert_eq!(cluster.status().await?.partitions.len(), 2);
+
+    fs::remove_file(&filler)?;
+    assert!(cluster.resize(&["--partitions=4"]).await?.contains("replication factor 3, 4 partitions"));
+    let count = client.query(&SqlRequest::new("SELECT count(*) FROM t")).await?;
+    assert_eq!(serde_json::to_string(&count.rows)?, "[[2000]]");
+    Ok(())
+}
+
 /// When a volume is 85 % full, its store stops accepting rows long before space runs out, and its leaders move to
 /// stores with more space.
 #[tokio::test(flavor = "multi_thread")]
