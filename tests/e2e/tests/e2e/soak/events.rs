@@ -14,8 +14,6 @@ use crate::backups;
 use crate::faults::wait_for_node;
 
 const RESTORED: &str = "e2e-soak-restored";
-/// In each round. Later rounds keep the last.
-const PARTITIONS: [usize; 3] = [6, 12, 24];
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
@@ -44,17 +42,18 @@ impl Event {
     pub(super) async fn run(self, database: &Database, load: &SteadyLoad, round: usize) -> Result<()> {
         match self {
             Self::Split => {
-                let (count, client) = (PARTITIONS[round.min(PARTITIONS.len() - 1)], database.client().await?);
-                database.edit(json!({"partitions": count})).await?;
-                until("the partitions split", async || {
-                    (client.cluster().await.ok()?.partitions.len() == count).then_some(())
-                })
-                .await?;
+                let (spec, count) =
+                    if round == 0 { (json!({"autoSplit": true}), 6) } else { (json!({"partitions": 24}), 24) };
+                database.edit(spec).await?;
+                wait_for_partitions(database, count).await?;
             }
             Self::KillWorker => kill(database, "worker", round).await?,
             Self::KillGateway => kill(database, "control", round).await?,
             Self::ScaleOut => {
-                database.edit(json!({"workers": {"replicas": 5}, "replicationFactor": ([5, 3][round % 2])})).await?;
+                database.scale(5).await?;
+                // The cluster wants two for each worker, and doubles them.
+                wait_for_partitions(database, 12).await?;
+                database.edit(json!({"replicationFactor": ([5, 3][round % 2])})).await?;
                 database.wait_spread_over(5).await?;
             }
             Self::ScaleIn => database.edit(json!({"workers": {"replicas": 3}, "replicationFactor": 3})).await?,
@@ -75,6 +74,11 @@ impl Event {
         database.wait_settled().await?;
         load.wait_for_writes().await
     }
+}
+
+async fn wait_for_partitions(database: &Database, least: usize) -> Result<()> {
+    let client = database.client().await?;
+    until("the partitions split", async || (client.cluster().await.ok()?.partitions.len() >= least).then_some(())).await
 }
 
 async fn kill(database: &Database, component: &str, round: usize) -> Result<()> {

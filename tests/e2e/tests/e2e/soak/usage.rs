@@ -20,6 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const MIB: f64 = (1 << 20) as f64;
 /// A peak may exceed the earlier one by this factor, plus so many MiB or files.
 const TOLERANCE: (f64, f64) = (1.15, 16.0);
+/// The log grows and shrinks by whole segments, so its peaks may differ by one instead.
+const SEGMENT_MIB: f64 = 64.0;
 
 const MEMORY: &str = "Memory, MiB";
 const OPEN_FILES: &str = "Open files and sockets";
@@ -83,7 +85,8 @@ impl Usage {
                 };
                 Some((pod, peak(start, middle)?, peak(middle, Duration::MAX)?))
             }));
-            match peaks.iter().find(|(_, early, late)| *late > early * TOLERANCE.0 + TOLERANCE.1) {
+            let (factor, slack) = if quantity == LOG { (1.0, SEGMENT_MIB) } else { TOLERANCE };
+            match peaks.iter().find(|(_, early, late)| *late > early * factor + slack) {
                 Some((pod, early, late)) => Some(format!("{quantity} of {pod}: from {early:.0} to {late:.0}")),
                 None => peaks.is_empty().then(|| format!("{quantity}: not measured")),
             }
