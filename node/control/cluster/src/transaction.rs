@@ -129,7 +129,7 @@ impl Transaction {
         }
     }
 
-    /// One that has no key, and whose [`outcome`] can be asked for by its id.
+    /// One that has no key, and whose [`outcome()`] can be asked for by its id.
     pub fn named(control: &Control, caller: Option<u64>) -> Self {
         let mut transaction = Self::new(control, caller, None);
         transaction.is_named = true;
