@@ -90,7 +90,7 @@ impl Member {
 
     /// Whether there may be data of any replica of the group here. This avoids needless deletions in new clusters: each
     /// waits for a checkpoint and a sync.
-    fn has_data(&self, group: GroupId) -> bool {
+    pub(crate) fn has_data(&self, group: GroupId) -> bool {
         self.registry.replica(group).is_some()
             || !self.wal.group(group).state().is_empty()
             || group.partition().is_some_and(|partition| self.rows.has(partition))

@@ -7,6 +7,7 @@ use raftduck_model::meta::{Meta, Replica};
 use raftduck_model::{GroupId, LogId, PartitionId};
 
 use crate::member::Member;
+use crate::replicas::ReplicaError;
 
 /// How many entries are replayed at once.
 const REPLAYED_ENTRIES: u64 = 32;
@@ -29,7 +30,7 @@ async fn last_applied(member: &Member, partition: PartitionId) -> Option<LogId> 
     member.rows.partition(partition).applied().await.ok()?.last
 }
 
-/// Gives an heir that has never run the state and a log. Returns whether the replica is such an heir.
+/// Gives an heir that has never run the state and a log. Does nothing for other replicas.
 ///
 /// If a snapshot has taken its parent past the cut, it has no state, and gets a snapshot too.
 pub(crate) async fn inherit(
@@ -37,15 +38,17 @@ pub(crate) async fn inherit(
     meta: &Meta,
     partition: PartitionId,
     replica: Replica,
-) -> io::Result<bool> {
+) -> Result<(), ReplicaError> {
     let group = partition.group();
     let birth = meta.birth(partition).filter(|birth| birth.heirs.contains(&replica));
-    let Some(birth) = birth.filter(|_| member.registry.replica(group).is_none()) else { return Ok(false) };
-    if let Some(cut) = last_applied(member, partition).await {
-        fork_log(&member.wal.group(group), cut, &birth.heirs).await.map_err(io::Error::other)?;
-        member.registry.set(group, Some(replica.id), meta.epoch).await?;
+    let Some(birth) = birth.filter(|_| member.registry.replica(group).is_none()) else { return Ok(()) };
+    let cut = member.rows.partition(partition).applied().await?.last;
+    if cut.is_none() && member.has_data(group) {
+        // An earlier attempt may have begun the log for a state that no checkpoint had.
+        member.delete(group).await?;
     }
-    Ok(true)
+    fork_log(&member.wal.group(group), cut, &birth.heirs).await.map_err(|_| ReplicaError::LogEnded)?;
+    Ok(member.registry.set(group, Some(replica.id), meta.epoch).await?)
 }
 
 /// Brings back the children whose state was in no checkpoint when the process ended. They may have acknowledged writes,
@@ -87,4 +90,26 @@ async fn replay(member: &Member, parent: PartitionId, child: PartitionId, cut: L
         rows.apply(read(first..(first + REPLAYED_ENTRIES).min(cut.index + 1)).await?).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_model::meta::{Partition, SplitRecord};
+    use raftduck_model::{LogIndex, ReplicaId};
+
+    use super::*;
+    use crate::replicas::tests::{map, member};
+
+    /// Regression: it counted as lost if its process ended before a leader had reached it.
+    #[tokio::test]
+    async fn an_heir_without_a_state_has_a_log_before_it_runs() {
+        let member = member().await;
+        let [parent, heir] = [9, 10].map(|id| Replica { id: ReplicaId(id), store: member.store });
+        let mut meta = map(5, parent);
+        let child = meta.partitioning().unwrap().next_split().child;
+        meta.partitions.push(Partition { id: child, replicas: vec![heir], ..meta.partitions[0].clone() });
+        meta.growth.done.push(SplitRecord { cut: LogIndex(7), heirs: vec![heir] });
+        inherit(&member, &meta, child, heir).await.unwrap();
+        assert_eq!(member.unusable(child.group(), heir.id, true), None);
+    }
 }

@@ -261,16 +261,14 @@ async fn open(
     replica: Replica,
     is_creating: bool,
 ) -> Result<Result<(), ReplicaError>, String> {
-    let is_heir = match group.partition() {
-        Some(partition) => match splits::inherit(member, meta, partition, replica).await {
-            Ok(is_heir) => is_heir,
-            Err(error) => return Ok(Err(error.into())),
-        },
-        None => false,
-    };
+    if let Some(partition) = group.partition()
+        && let Err(error) = splits::inherit(member, meta, partition, replica).await
+    {
+        return Ok(Err(error));
+    }
     // A replica that is being added has no log yet. One that votes has a log, or has lost it.
     let votes = meta.group(group).is_some_and(|(voters, _)| voters.contains(&replica));
-    if let Some(reason) = member.unusable(group, replica.id, votes && !is_creating && !is_heir) {
+    if let Some(reason) = member.unusable(group, replica.id, votes && !is_creating) {
         return Err(reason);
     }
     match member.open_replica(group, replica).await {
