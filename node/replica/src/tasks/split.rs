@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
+use raftduck_consensus::machine::ApplyWaiter;
 use raftduck_model::meta::MetaCommand;
 use raftduck_model::placement::SplitReport;
 use raftduck_model::{LogThrottle, Split, StoreId};
@@ -98,6 +99,9 @@ async fn make_cuts(member: &Member) {
     let mut watch = Watch::start(member);
     loop {
         let meta = watch.latest();
+        // Writes pause until the cut is applied, so it must not wait for further entries.
+        let parent = meta.open_split().and_then(|split| member.group(split.parent.group())?.rows);
+        let _waiter = parent.as_deref().map(|rows| ApplyWaiter::new(rows));
         let led =
             next_split(member, &meta).filter(|(split, local)| meta.open_split() == Some(*split) && local.is_ready());
         if let Some((split, local)) = &led {
