@@ -112,7 +112,7 @@ fn simulate(Settings { seed, bug }: Settings, folder: &TempDir) -> anyhow::Resul
         let (clients, membership) = (running.clone(), membership.clone());
         async move { clients.run(membership).await.map_err(Into::into) }
     });
-    let mut simulation = Simulation { sim, machines, check, known: BTreeMap::new() };
+    let mut simulation = Simulation { sim, machines, check, known: BTreeMap::new(), cutting: Duration::ZERO };
     if let Err(error) = simulation.run_phases(&mut faults, fault_period, &clients) {
         simulation.check.fail(format!("{error:#}"));
     }
@@ -130,6 +130,8 @@ struct Simulation<'a> {
     check: Arc<Checker>,
     /// The newest cluster state that each store knows.
     known: BTreeMap<StoreId, Arc<Meta>>,
+    /// The total time in which a cut was under way.
+    cutting: Duration,
 }
 
 impl Simulation<'_> {
@@ -150,7 +152,7 @@ impl Simulation<'_> {
         self.check.fault("healed", &[]);
         let are_silent = |_: &Self| clients.transactions.load(Ordering::Relaxed) == 0;
         self.step_until(RECOVERY_TIMEOUT, "finishing the clients' transactions", are_silent)?;
-        self.step_until(ABANDON_TIMEOUT, "ending all transactions", |simulation| !simulation.has_transactions())?;
+        self.abandon_transactions()?;
         let is_settled = |simulation: &Self| {
             clients.pending.load(Ordering::Relaxed) == 0
                 && faults.all_running()
@@ -174,6 +176,15 @@ impl Simulation<'_> {
         Ok(())
     }
 
+    /// Cuts do not count: a store may stall in one, and log time stands still until the halves have leaders.
+    fn abandon_transactions(&mut self) -> anyhow::Result<()> {
+        let begun = clock::elapsed() - self.cutting;
+        self.step_until(RECOVERY_TIMEOUT, "ending all transactions", |simulation| !simulation.has_transactions())?;
+        let taken = clock::elapsed() - self.cutting - begun;
+        anyhow::ensure!(taken <= ABANDON_TIMEOUT, "6: ending all transactions takes {taken:?}");
+        Ok(())
+    }
+
     /// Steps until `reached`, or until a rule is violated.
     fn step_until(&mut self, at_most: Duration, what: &str, reached: impl Fn(&Self) -> bool) -> anyhow::Result<()> {
         let deadline = clock::elapsed() + at_most;
@@ -192,6 +203,9 @@ impl Simulation<'_> {
 
     fn step(&mut self) -> anyhow::Result<()> {
         self.sim.step().map_err(|error| anyhow!("7: a process ended: {error}"))?;
+        if self.meta().open_split().is_some() {
+            self.cutting += self.sim.elapsed().saturating_sub(clock::elapsed());
+        }
         clock::set_elapsed(self.sim.elapsed());
         for machine in &self.machines {
             let Some(member) = machine.member() else { continue };
