@@ -57,7 +57,7 @@ async fn nothing_is_lost_and_nothing_grows() -> Result<()> {
             return Ok(format!("{checked} NOT CHECKED in so short a run: whether memory, files and logs level off."));
         }
         let growing = usage.growing(calm, calm + time / 4);
-        ensure!(growing.is_empty(), "these do not level off: {}", growing.join("; "));
+        ensure!(growing.is_empty(), "these do not level off: {}. {checked}", growing.join("; "));
         Ok(format!("{checked} Memory, files and logs have levelled off."))
     });
     let verdict = outcome.as_ref().map_or_else(|error| format!("FAILED: {error:#}"), Clone::clone);

@@ -9,6 +9,9 @@ use plotters::prelude::*;
 use super::events::Event;
 use super::usage::{Series, Usage};
 
+/// A line is broken where its pod was away for this long.
+const GAP: Duration = Duration::from_secs(30);
+
 pub(super) fn render(verdict: &str, usage: &Usage, timeline: &[(Duration, Event)], end: Duration) -> Result<String> {
     let verdict = verdict.replace('&', "&amp;").replace('<', "&lt;");
     let mut page = format!(
@@ -45,8 +48,10 @@ fn plot(pods: &BTreeMap<String, Series>, timeline: &[(Duration, Event)], end: Du
         chart.draw_series(timeline.iter().map(|(time, _)| mark(*time)))?;
         for (number, (pod, series)) in pods.iter().enumerate() {
             let color = Palette99::pick(number).to_rgba();
-            let line = LineSeries::new(series.iter().map(|(time, value)| (minutes(*time), *value)), color);
-            chart.draw_series(line)?.label(pod).legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], color));
+            let lines = series.chunk_by(|before, after| after.0 < before.0 + GAP).map(|samples| {
+                PathElement::new(Vec::from_iter(samples.iter().map(|(time, value)| (minutes(*time), *value))), color)
+            });
+            chart.draw_series(lines)?.label(pod).legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], color));
         }
         chart.configure_series_labels().draw()?;
         area.present()?;
