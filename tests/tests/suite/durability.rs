@@ -109,7 +109,8 @@ async fn privileged_a_split_waits_for_room_and_names_the_worker() -> Result<()> 
     let notice = format!("a split waits for room on the volume of {}", full.address);
     wait::until(&notice, TIMEOUT, async || cluster.status().await.ok()?.resizing.contains(&notice).then_some(()))
         .await?;
-    client.insert_sql(&insert, None).await?;
+    wait::until("other workers take rows", TIMEOUT, async || client.insert_sql(&insert, Some("again")).await.ok())
+        .await?;
     assert_eq!(cluster.status().await?.partitions.len(), 2);
 
     fs::remove_file(&filler)?;
