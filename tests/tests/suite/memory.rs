@@ -99,7 +99,8 @@ async fn stress_wide_sparse_rows_wide_answers_and_large_requests_take_no_process
             Sender { http: direct().timeout(Duration::from_secs(120)).build()?, base: cluster.url().to_owned() };
         senders.spawn(async move {
             let (mut written, mut round) = (0_u64, 0_u64);
-            while Instant::now() < end || round == 0 {
+            // On a busy machine, all requests of the first round may time out, and those leave no rows.
+            while Instant::now() < end || round == 0 || kind == 2 && written == 0 && round < 10 {
                 round += 1;
                 let (path, body, rows) = match kind {
                     // Each row has a few bytes, but takes 13 KiB when it is unpacked. One in three requests is

@@ -7,6 +7,7 @@ use parquet::file::reader::SerializedFileReader;
 use parquet::record::RowAccessor;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use raftduck_tests::content::rows;
+use raftduck_tests::metrics::Metrics;
 use raftduck_tests::{replica, wait};
 use raftduck_wire::client::{Client, ClientError};
 use raftduck_wire::http::{JobState, NewJob, RowsAnswer, STATEMENTS, Schedule, SqlRequest, StatementJob};
@@ -85,27 +86,23 @@ async fn stress_another_gateway_writes_the_missing_rows_of_a_job_whose_gateway_w
     // second, the gateway's pings would time out and end the connection.
     let (gateway, worker) = (Role::Control(0), Role::Worker(2));
     cluster.network()?.delay(gateway, worker, Duration::from_millis(500));
-    // A store counts the rows. The gateway might ask the slow worker, and then take as long as the rest of the rows.
+    // A store is asked, since the gateway might wait for the slow worker. Only its metrics show uncommitted rows.
     let (table, store) = (client.table("numbers").await?, &cluster.worker_addresses()[0]);
-    let count = async |job: usize| {
-        wait::until("there are rows", TIMEOUT, async || {
-            let count = replica::count(store, &table, cluster.partitions(), &format!("job = {job}")).await;
-            count.ok().filter(|count| *count > 0)
-        })
-        .await
-    };
+    let applied = async || Metrics::of(store).await?.value("raftduck_rows_applied_total");
     let mut jobs = 0;
     loop {
         jobs += 1;
         ensure!(jobs <= 20, "no job was seen half-written");
         let sql = format!("INSERT INTO numbers SELECT {jobs}, n FROM range({ROWS}) r(n)");
         let payload = to_raw_value(&StatementJob { sql, export: None })?;
+        let before = applied().await?;
         client.add_jobs(STATEMENTS, &[NewJob::new(payload)], None).await?;
-        count(jobs).await?;
+        wait::until("rows arrive", TIMEOUT, async || applied().await.ok().filter(|rows| *rows > before)).await?;
         cluster.network()?.cut(gateway, worker, true);
         // On a busy machine, the rest may have arrived before the cut.
-        if count(jobs).await? < ROWS {
-            break;
+        match replica::count(store, &table, cluster.partitions(), &format!("job = {jobs}")).await? {
+            0 => break,
+            committed => assert_eq!(committed, ROWS),
         }
         cluster.network()?.cut(gateway, worker, false);
     }
@@ -119,9 +116,8 @@ async fn stress_another_gateway_writes_the_missing_rows_of_a_job_whose_gateway_w
     })
     .await
     .with_context(|| cluster.logs())?;
-    let wrong = "SELECT job FROM numbers GROUP BY job HAVING count(*) <> 600 OR count(DISTINCT n) <> 600";
-    let wrong = rows(&client, wrong).await?;
-    ensure!(wrong == json!([]), "rows of these jobs are missing or there twice: {wrong}");
+    let counts = rows(&client, "SELECT count(*), count(DISTINCT n) FROM numbers GROUP BY job").await?;
+    ensure!(counts == json!(vec![[ROWS; 2]; jobs]), "rows are missing or there twice: {counts}");
     Ok(())
 }
 
