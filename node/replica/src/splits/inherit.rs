@@ -7,7 +7,6 @@ use raftduck_model::meta::{Meta, Replica};
 use raftduck_model::{GroupId, LogId, PartitionId};
 
 use crate::member::Member;
-use crate::replicas::ReplicaError;
 
 /// How many entries are replayed at once.
 const REPLAYED_ENTRIES: u64 = 32;
@@ -33,22 +32,17 @@ async fn last_applied(member: &Member, partition: PartitionId) -> Option<LogId> 
 /// Gives an heir that has never run the state and a log. Does nothing for other replicas.
 ///
 /// If a snapshot has taken its parent past the cut, it has no state, and gets a snapshot too.
-pub(crate) async fn inherit(
-    member: &Member,
-    meta: &Meta,
-    partition: PartitionId,
-    replica: Replica,
-) -> Result<(), ReplicaError> {
+pub(crate) async fn inherit(member: &Member, meta: &Meta, partition: PartitionId, replica: Replica) -> io::Result<()> {
     let group = partition.group();
     let birth = meta.birth(partition).filter(|birth| birth.heirs.contains(&replica));
     let Some(birth) = birth.filter(|_| member.registry.replica(group).is_none()) else { return Ok(()) };
     let cut = member.rows.partition(partition).applied().await?.last;
     if cut.is_none() && member.has_data(group) {
         // An earlier attempt may have begun the log for a state that no checkpoint had.
-        member.delete(group).await?;
+        member.delete(group).await.map_err(io::Error::other)?;
     }
-    fork_log(&member.wal.group(group), cut, &birth.heirs).await.map_err(|_| ReplicaError::LogEnded)?;
-    Ok(member.registry.set(group, Some(replica.id), meta.epoch).await?)
+    fork_log(&member.wal.group(group), cut, &birth.heirs).await.map_err(io::Error::other)?;
+    member.registry.set(group, Some(replica.id), meta.epoch).await
 }
 
 /// Brings back the children whose state was in no checkpoint when the process ended. They may have acknowledged writes,

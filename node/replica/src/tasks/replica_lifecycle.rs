@@ -264,7 +264,7 @@ async fn open(
     if let Some(partition) = group.partition()
         && let Err(error) = splits::inherit(member, meta, partition, replica).await
     {
-        return Ok(Err(error));
+        return Ok(Err(error.into()));
     }
     // A replica that is being added has no log yet. One that votes has a log, or has lost it.
     let votes = meta.group(group).is_some_and(|(voters, _)| voters.contains(&replica));
