@@ -52,7 +52,7 @@ impl Event {
             Self::ScaleOut => {
                 database.scale(5).await?;
                 // The cluster wants two for each worker, and doubles them.
-                wait_for_partitions(database, 12).await?;
+                wait_for_partitions(database, if round == 0 { 12 } else { 24 }).await?;
                 database.edit(json!({"replicationFactor": ([5, 3][round % 2])})).await?;
                 database.wait_spread_over(5).await?;
             }
@@ -76,9 +76,9 @@ impl Event {
     }
 }
 
-async fn wait_for_partitions(database: &Database, least: usize) -> Result<()> {
+async fn wait_for_partitions(database: &Database, count: usize) -> Result<()> {
     let client = database.client().await?;
-    until("the partitions split", async || (client.cluster().await.ok()?.partitions.len() >= least).then_some(())).await
+    until("the partitions split", async || (client.cluster().await.ok()?.partitions.len() == count).then_some(())).await
 }
 
 async fn kill(database: &Database, component: &str, round: usize) -> Result<()> {
