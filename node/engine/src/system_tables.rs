@@ -17,7 +17,7 @@ use raftduck_model::{
 };
 
 use crate::apply::aliases::Aliases;
-use crate::apply::keys::{KeyIndex, KeyRecord};
+use crate::apply::keys::{KeyIndex, KeyRecord, KeyScope, unknown_intents};
 use crate::apply::{padding, write};
 use crate::fault::Fault;
 use crate::snapshot::manifest::{Manifest, older};
@@ -115,12 +115,19 @@ pub(crate) fn read_last_rows(
 /// The columns of a key without its partition, in the order of [`select_keys`].
 pub(crate) const KEY_COLUMNS: [&str; 7] = ["idx", "ord", "high", "low", "body", "rows", "time"];
 
+/// The bit of a key's `ord` that marks [`KeyScope::Transaction`]. No key has it below level 9.
+const IN_TRANSACTION: u32 = 1 << 31;
+
+pub(crate) fn scope_bit(scope: KeyScope) -> u32 {
+    if scope == KeyScope::Transaction { IN_TRANSACTION } else { 0 }
+}
+
 /// The statement that selects a partition's keys, including forgotten ones.
 pub(crate) fn select_keys(part: PartitionId) -> String {
     format!("SELECT {} FROM store.main.keys WHERE part = {part}", KEY_COLUMNS.join(", "))
 }
 
-/// The keys of each partition, or of one, without forgotten ones.
+/// The keys of each partition, or of one. Forgotten ones are left out, except those of ended transactions.
 pub(crate) fn read_keys(
     connection: &Connection,
     part: Option<PartitionId>,
@@ -130,32 +137,33 @@ pub(crate) fn read_keys(
     let mut indexes: BTreeMap<PartitionId, KeyIndex> = BTreeMap::new();
     let only = part.map(|part| format!("WHERE part = {part}")).unwrap_or_default();
     let mut statement = connection.prepare(&format!(
-        "SELECT part, idx, high, low, body, rows, time FROM store.main.keys {only} ORDER BY part, idx, ord"
+        "SELECT part, idx, high, low, body, rows, time, ord FROM store.main.keys {only} ORDER BY part, idx, ord"
     ))?;
     for batch in statement.stream_arrow([])? {
         insert_keys(&batch?, limit, &mut indexes);
     }
     for (part, index) in &mut indexes {
-        index.trim(applied.get(part).map(|applied| applied.time).unwrap_or_default());
+        index.trim(applied.get(part).map(|applied| applied.time).unwrap_or_default(), unknown_intents);
     }
     Ok(indexes)
 }
 
-/// Adds rows with the columns part, idx, high, low, body, rows, time.
+/// Adds rows with the columns part, idx, high, low, body, rows, time, ord.
 fn insert_keys(batch: &RecordBatch, limit: usize, indexes: &mut BTreeMap<PartitionId, KeyIndex>) {
     let narrow = |column: usize| batch.column(column).as_primitive::<UInt32Type>();
     let wide = |column: usize| batch.column(column).as_primitive::<UInt64Type>();
-    let (part, rows) = (narrow(0), narrow(5));
+    let (part, rows, ord) = (narrow(0), narrow(5), narrow(7));
     let (index, high, low, body, time) = (wide(1), wide(2), wide(3), wide(4), wide(6));
     for row in 0..batch.num_rows() {
         let key = KeyDigest(u128::from(high.value(row)) << 64 | u128::from(low.value(row)));
         let record =
             KeyRecord { body: BodyDigest(body.value(row)), rows: rows.value(row), index: LogIndex(index.value(row)) };
         let keys = indexes.entry(PartitionId(part.value(row))).or_insert_with(|| KeyIndex::new(limit));
-        keys.insert(key, record, LogTime(time.value(row)));
+        let scope = if ord.value(row) & IN_TRANSACTION == 0 { KeyScope::Request } else { KeyScope::Transaction };
+        keys.insert(scope, key, record, LogTime(time.value(row)));
         if batch.num_rows() == row + 1 {
             // A file may have many more keys than are remembered, so they are trimmed after each batch.
-            keys.trim(LogTime(time.value(row)));
+            keys.trim(LogTime(time.value(row)), unknown_intents);
         }
     }
 }
@@ -307,8 +315,9 @@ pub(crate) fn insert_position(connection: &Connection, part: PartitionId, new: &
 }
 
 /// Deletes rows that newer ones have replaced, and the keys before the oldest one that each partition remembers.
-pub(crate) fn prune(connection: &Connection, oldest_keys: &[(PartitionId, LogIndex)]) -> Result<(), Fault> {
-    let keys: Vec<String> = oldest_keys.iter().map(|(part, index)| format!("({part}, {index})")).collect();
+pub(crate) fn prune(connection: &Connection, oldest_keys: &[(PartitionId, KeyScope, LogIndex)]) -> Result<(), Fault> {
+    let keys: Vec<String> =
+        oldest_keys.iter().map(|(part, scope, index)| format!("({part}, {}, {index})", scope_bit(*scope))).collect();
     write::atomically(connection, || {
         for table in ["applied", "memberships"] {
             connection.execute_batch(&format!(
@@ -318,8 +327,8 @@ pub(crate) fn prune(connection: &Connection, oldest_keys: &[(PartitionId, LogInd
         }
         if !keys.is_empty() {
             connection.execute_batch(&format!(
-                "DELETE FROM store.main.keys AS t USING (VALUES {}) AS n(part, oldest)
-                 WHERE t.part = n.part AND t.idx < n.oldest",
+                "DELETE FROM store.main.keys AS t USING (VALUES {}) AS n(part, scope_bit, oldest)
+                 WHERE t.part = n.part AND (t.ord & {IN_TRANSACTION}) = n.scope_bit AND t.idx < n.oldest",
                 keys.join(", ")
             ))?;
         }

@@ -10,6 +10,7 @@ use raftduck_model::{LogIndex, PartitionId};
 use super::{Applier, no_outcome};
 use crate::apply::decode::Action;
 use crate::apply::journal::Journal;
+use crate::apply::keys::oldest_intent;
 use crate::apply::plan::{self, DecodedEntry, PlacedRows, StateBefore, TransactionPlan};
 use crate::apply::reply::ApplyOutcome;
 use crate::apply::rewrite::OVERTAKEN;
@@ -124,7 +125,7 @@ impl Applier {
         let written: u64 = plan.rows.values().map(|placed| rows_of(placed)).sum();
         let noted = written.max(plan.keys.len().max(plan.outcomes.len()) as u64);
         for key in &plan.keys {
-            self.shared.partitions.get(key.part).0.keys.lock().insert(key.key, key.record, key.time);
+            self.shared.partitions.get(key.part).0.keys.lock().insert(key.scope, key.key, key.record, key.time);
         }
         self.stale_rows += 1;
         for (part, changes) in &plan.values {
@@ -149,10 +150,10 @@ impl Applier {
             history.tick(time, self.shared.options.history_age);
             history.extend(changed, share);
         }
-        for (part, advance) in plan.advances {
-            self.shared.failed_entries.applied(part, advance.last.index);
-            let part = self.shared.partitions.get(part);
-            self.stale_rows += part.0.keys.lock().trim(advance.time);
+        for (id, advance) in plan.advances {
+            self.shared.failed_entries.applied(id, advance.last.index);
+            let part = self.shared.partitions.get(id);
+            self.stale_rows += part.0.keys.lock().trim(advance.time, || part.with_ledger(id, oldest_intent));
             part.0.applied.send_modify(|applied| {
                 applied.last = Some(advance.last);
                 applied.time = advance.time;

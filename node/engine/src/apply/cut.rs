@@ -8,6 +8,7 @@ use raftduck_model::{LogIndex, Split};
 
 use super::Applier;
 use super::divide::Divided;
+use super::keys::RememberedKey;
 use super::plan::{Advance, DecodedEntry, NewKey, TransactionPlan};
 use super::reply::ApplyOutcome;
 use crate::fault::Fault;
@@ -29,8 +30,8 @@ impl Applier {
         };
         let (of_parent, mut of_child) = (plan_of(split.parent, kept), plan_of(split.child, inherited));
         // A digest does not tell to which half its request belongs.
-        for (ord, (key, known)) in (0..).zip(parent.0.keys.lock().oldest_first()) {
-            of_child.keys.push(NewKey { part: split.child, key, record: known.record, time: known.time, ord });
+        for (ord, (key, RememberedKey { record, time, scope, .. })) in (0..).zip(parent.0.keys.lock().oldest_first()) {
+            of_child.keys.push(NewKey { part: split.child, scope, key, record, time, ord });
         }
         let committed = self.write(|connection, _, journal| {
             let ((), committed) = shared.commit(connection, || system_tables::cut(connection, split))?;

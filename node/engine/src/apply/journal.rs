@@ -19,6 +19,7 @@ use crate::apply::insert::append;
 use crate::apply::plan::{Advance, NewKey, TransactionPlan};
 use crate::apply::write::atomically;
 use crate::fault::Fault;
+use crate::system_tables::scope_bit;
 use crate::system_tables::values::{self, StoredSize, ValueLayout};
 
 /// Applied changes that are not in the file's system tables yet.
@@ -90,7 +91,7 @@ impl Journal {
         RecordBatch::try_from_iter([
             ("part", narrow(|key| key.part.0)),
             ("idx", wide(|key| key.record.index.0)),
-            ("ord", narrow(|key| key.ord)),
+            ("ord", narrow(|key| key.ord | scope_bit(key.scope))),
             ("high", wide(|key| (key.key.0 >> 64) as u64)),
             ("low", wide(|key| key.key.0 as u64)),
             ("body", wide(|key| key.record.body.0)),

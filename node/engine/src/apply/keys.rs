@@ -1,12 +1,30 @@
 //! The idempotency keys that a partition remembers.
 //!
-//! This depends only on the log: the last `limit` keys that were written, except those older than [`limits::KEY_AGE`]
-//! by log time. Both rules forget the oldest keys first. So the remembered keys are always the end of the sequence of
-//! all keys ever written. Forgotten keys that are still in memory or in the file affect no result.
+//! This depends only on the log: of each [`KeyScope`], the last `limit` keys that were written, except those that have
+//! expired. Both rules forget the oldest keys first. So the remembered keys of a scope are always the end of the sequence
+//! of all its keys. Forgotten keys that are still in memory or in the file affect no entry's outcome.
 
-use std::collections::{HashMap, VecDeque};
+mod queue;
+
+use std::cell::LazyCell;
+use std::time::Duration;
 
 use raftduck_model::{BodyDigest, KeyDigest, LogIndex, LogTime, limits};
+use raftduck_txn::Ledger;
+
+use self::queue::KeyQueue;
+
+/// If a copy of a transaction's write arrives after its key has expired, it begins a new intent, which never commits. That
+/// is safe, but may block other writers until it is undone. So keys outlast the requests that are on their way.
+const MIN_TRANSACTION_KEY_AGE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum KeyScope {
+    /// The key of a write or commit that has taken effect. Clients may retry it for [`limits::KEY_AGE`].
+    Request,
+    /// The key of a write in a transaction, which is only retried while that is open.
+    Transaction,
+}
 
 /// What was written under an idempotency key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,85 +40,99 @@ pub struct KeyRecord {
 pub(crate) struct RememberedKey {
     pub record: KeyRecord,
     pub time: LogTime,
-    /// The number of keys that the partition had written before this one, counted from an arbitrary start.
+    pub scope: KeyScope,
+    /// The number of keys that its scope had before this one, counted from an arbitrary start.
     pub sequence: u64,
 }
 
 #[derive(Debug)]
 pub(crate) struct KeyIndex {
     limit: u64,
-    keys: HashMap<KeyDigest, RememberedKey>,
-    order: VecDeque<KeyDigest>,
-    next: u64,
+    queues: [KeyQueue; 2],
+}
+
+impl KeyScope {
+    pub(crate) const ALL: [Self; 2] = [Self::Request, Self::Transaction];
+}
+
+/// The entry that began the partition's oldest intent. No open transaction has written a key before it.
+pub(crate) fn oldest_intent(ledger: Ledger<'_>) -> Option<LogIndex> {
+    ledger.intents().iter().map(|intent| intent.index).min()
+}
+
+/// Stands in for [`oldest_intent`] where the ledger is not at hand, so that no key expires too early.
+pub(crate) fn unknown_intents() -> Option<LogIndex> {
+    Some(LogIndex(0))
 }
 
 impl KeyIndex {
-    /// An empty index that remembers at most `limit` keys.
+    /// An empty index that remembers at most `limit` keys of each scope.
     pub(crate) fn new(limit: usize) -> Self {
-        Self { limit: limit as u64, keys: HashMap::new(), order: VecDeque::new(), next: 0 }
+        Self { limit: limit as u64, queues: KeyScope::ALL.map(KeyQueue::new) }
     }
 
-    pub(crate) fn next_sequence(&self) -> u64 {
-        self.next
+    pub(crate) fn next_sequence(&self, scope: KeyScope) -> u64 {
+        self.queues[scope as usize].next_sequence()
     }
 
-    /// Whether the key is still remembered after `written` keys in total, at log time `now`.
-    pub(crate) fn is_live(&self, key: &RememberedKey, written: u64, now: LogTime) -> bool {
-        let age = limits::KEY_AGE.as_micros() as u64;
-        key.sequence + self.limit >= written && key.time.0.saturating_add(age) >= now.0
+    /// Whether the key is still remembered after `written` keys of its scope in total, at log time `now`.
+    pub(crate) fn is_live(
+        &self,
+        key: &RememberedKey,
+        written: u64,
+        now: LogTime,
+        oldest_intent: impl FnOnce() -> Option<LogIndex>,
+    ) -> bool {
+        let is_within = |age: Duration| key.time.0.saturating_add(age.as_micros() as u64) >= now.0;
+        let may_be_open = || oldest_intent().is_some_and(|begun| begun <= key.record.index);
+        key.sequence + self.limit >= written
+            && match key.scope {
+                KeyScope::Request => is_within(limits::KEY_AGE),
+                KeyScope::Transaction => is_within(MIN_TRANSACTION_KEY_AGE) || may_be_open(),
+            }
     }
 
-    /// What was written under the key. None if the key is forgotten. `now` is the log time of the last applied entry.
+    /// What was written under the key. `now` is the log time of the last applied entry. The key of an ended transaction is
+    /// found until it is trimmed.
     pub(crate) fn get(&self, key: KeyDigest, now: LogTime) -> Option<KeyRecord> {
-        self.find(key).filter(|found| self.is_live(found, self.next, now)).map(|found| found.record)
+        let found = self.find(key)?;
+        self.is_live(&found, self.next_sequence(found.scope), now, unknown_intents).then_some(found.record)
     }
 
-    /// The key's entry, even if it counts as forgotten: [`Self::is_live`] decides that.
-    pub(crate) fn find(&self, key: KeyDigest) -> Option<&RememberedKey> {
-        self.keys.get(&key)
+    /// The key's newest entry, even if it counts as forgotten: [`Self::is_live`] decides that.
+    pub(crate) fn find(&self, key: KeyDigest) -> Option<RememberedKey> {
+        self.queues.iter().filter_map(|queue| queue.find(key)).max_by_key(|found| found.record.index)
     }
 
     /// Adds a key that is not remembered.
-    pub(crate) fn insert(&mut self, key: KeyDigest, record: KeyRecord, time: LogTime) {
-        self.keys.insert(key, RememberedKey { record, time, sequence: self.next });
-        self.next += 1;
-        self.order.push_back(key);
+    pub(crate) fn insert(&mut self, scope: KeyScope, key: KeyDigest, record: KeyRecord, time: LogTime) {
+        self.queues[scope as usize].push(key, record, time);
     }
 
     /// Frees the memory of keys that are forgotten at log time `now`. Returns their number.
-    pub(crate) fn trim(&mut self, now: LogTime) -> usize {
-        let mut gone = 0;
-        while let Some(oldest) = self.order.front().copied() {
-            let sequence = self.next - self.order.len() as u64;
-            // If a key was written again after it was forgotten, it is in `order` twice. The map has only the later
-            // one.
-            if let Some(found) = self.keys.get(&oldest).filter(|found| found.sequence == sequence) {
-                if self.is_live(found, self.next, now) {
-                    break;
-                }
-                self.keys.remove(&oldest);
-            }
-            self.order.pop_front();
-            gone += 1;
+    pub(crate) fn trim(&mut self, now: LogTime, oldest_intent: impl FnOnce() -> Option<LogIndex>) -> usize {
+        let (oldest_intent, mut gone) = (LazyCell::new(oldest_intent), 0);
+        for scope in KeyScope::ALL {
+            let is_live = |key: &RememberedKey| self.is_live(key, self.next_sequence(scope), now, || *oldest_intent);
+            let forgotten = self.queues[scope as usize].iter().take_while(|(_, key)| !is_live(key)).count();
+            self.queues[scope as usize].remove_oldest(forgotten);
+            gone += forgotten;
         }
         gone
     }
 
-    /// The index of the entry that wrote the oldest key in memory. The file needs no keys of earlier entries.
-    pub(crate) fn oldest_index(&self) -> Option<LogIndex> {
-        self.order.front().and_then(|key| self.keys.get(key)).map(|found| found.record.index)
+    /// The index of the entry that wrote the scope's oldest key in memory. The file needs none of earlier entries.
+    pub(crate) fn oldest_index(&self, scope: KeyScope) -> Option<LogIndex> {
+        self.queues[scope as usize].iter().next().map(|(_, key)| key.record.index)
     }
 
-    pub(crate) fn oldest_first(&self) -> impl Iterator<Item = (KeyDigest, &RememberedKey)> {
-        let sequences = self.next - self.order.len() as u64..;
-        self.order
-            .iter()
-            .zip(sequences)
-            .filter_map(|(key, sequence)| Some((*key, self.find(*key).filter(|found| found.sequence == sequence)?)))
+    /// Scope by scope.
+    pub(crate) fn oldest_first(&self) -> impl Iterator<Item = (KeyDigest, RememberedKey)> {
+        self.queues.iter().flat_map(KeyQueue::iter)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.keys.len()
+        self.queues.iter().map(KeyQueue::len).sum()
     }
 }
 

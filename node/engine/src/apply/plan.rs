@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftduck_model::kv::{Change, Changes, KeyEvent, KeyValues, KeyView, Transaction};
-use raftduck_model::ledger::{KeyedRequest, LedgerCommand};
+use raftduck_model::ledger::{KeyedRequest, LedgerCommand, LedgerOp};
 use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, TableId};
 use raftduck_txn::{Effect, Intent, Ledger, Span, Update, Verdict};
 
 use crate::apply::decode::{Action, AppendPart, AppendRows, EncodedRows, RowChange};
-use crate::apply::keys::{KeyIndex, KeyRecord, RememberedKey};
+use crate::apply::keys::{KeyIndex, KeyRecord, KeyScope, RememberedKey, oldest_intent};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
 
 #[derive(Debug, Clone)]
@@ -30,6 +30,14 @@ impl DecodedEntry {
     pub(crate) fn new(part: PartitionId, id: LogId, time: LogTime, action: Action) -> Self {
         Self { part, id, time, ledger: None, action, change: None }
     }
+
+    fn key_scope(&self, part: usize) -> KeyScope {
+        let writer = match self.ledger.as_ref().map(|command| &command.op) {
+            Some(LedgerOp::Write { parts, .. }) => parts.get(part).and_then(|part| part.writer),
+            _ => None,
+        };
+        writer.map_or(KeyScope::Request, |_| KeyScope::Transaction)
+    }
 }
 
 /// The rows of one part, with their position in the partition's log.
@@ -47,6 +55,7 @@ pub(crate) struct PlacedRows {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NewKey {
     pub part: PartitionId,
+    pub scope: KeyScope,
     pub key: KeyDigest,
     pub record: KeyRecord,
     pub time: LogTime,
@@ -128,7 +137,7 @@ pub(crate) fn plan<'a>(
         let previous = plan.advances.get(&entry.part).map_or(known.time, |advance| advance.time);
         // A new leader's clock may be behind the previous leader's, but log time never goes back.
         let time = previous.max(entry.time);
-        let keys = all_keys.entry(entry.part).or_insert_with(|| PendingKeys::new(known.keys));
+        let keys = all_keys.entry(entry.part).or_insert_with(|| PendingKeys::new(entry.part, known));
         let (effect, verdict) = apply_to_ledger(&mut plan, keys, known.values, entry, time);
         let outcome = match &entry.action {
             Action::Nothing if entry.ledger.is_some() => ApplyOutcome::Verdict(verdict),
@@ -162,27 +171,37 @@ pub(crate) fn plan<'a>(
 
 /// A partition's idempotency keys in the middle of a transaction.
 struct PendingKeys<'a> {
-    /// The keys from before the transaction.
-    known: &'a KeyIndex,
+    part: PartitionId,
+    before: &'a StateBefore<'a>,
     /// The keys that the transaction has written so far.
     written: HashMap<KeyDigest, RememberedKey>,
-    /// The next key's sequence number.
-    next: u64,
+    /// The next sequence number of each scope.
+    next: [u64; 2],
 }
 
 impl<'a> PendingKeys<'a> {
-    fn new(known: &'a KeyIndex) -> Self {
-        Self { known, written: HashMap::new(), next: known.next_sequence() }
+    fn new(part: PartitionId, before: &'a StateBefore<'a>) -> Self {
+        Self {
+            part,
+            before,
+            written: HashMap::new(),
+            next: KeyScope::ALL.map(|scope| before.keys.next_sequence(scope)),
+        }
     }
 
-    fn get(&self, key: KeyDigest, now: LogTime) -> Option<KeyRecord> {
-        let found = self.written.get(&key).or_else(|| self.known.find(key))?;
-        self.known.is_live(found, self.next, now).then_some(found.record)
+    fn get(&self, plan: &TransactionPlan, key: KeyDigest, now: LogTime) -> Option<KeyRecord> {
+        let found = self.written.get(&key).copied().or_else(|| self.before.keys.find(key))?;
+        let unchanged = Changes::new();
+        let keys = KeyView { before: self.before.values, since: plan.values.get(&self.part).unwrap_or(&unchanged) };
+        let oldest_intent = || oldest_intent(Ledger { partition: self.part, keys });
+        self.before.keys.is_live(&found, self.next[found.scope as usize], now, oldest_intent).then_some(found.record)
     }
 
-    fn insert(&mut self, key: KeyDigest, record: KeyRecord, time: LogTime) {
-        self.written.insert(key, RememberedKey { record, time, sequence: self.next });
-        self.next += 1;
+    fn insert(&mut self, plan: &mut TransactionPlan, new: NewKey) {
+        let NewKey { scope, key, record, time, .. } = new;
+        self.written.insert(key, RememberedKey { record, time, scope, sequence: self.next[scope as usize] });
+        self.next[scope as usize] += 1;
+        plan.keys.push(new);
     }
 }
 
@@ -203,14 +222,14 @@ fn append(
             Effect::Write(indexes) => indexes.get(ord).copied().flatten().map(|index| (index, 0)),
             _ => Some((entry.id.index, before)),
         };
-        outcomes.push(match (keys.get(*key, time), first_id) {
+        outcomes.push(match (keys.get(plan, *key, time), first_id) {
             (_, None) => PartOutcome::Refused,
             (Some(found), _) if found.body == *body => PartOutcome::Duplicate { index: found.index, rows: found.rows },
             (Some(found), _) => PartOutcome::KeyReused { index: found.index },
             (None, Some((index, first))) => {
                 let record = KeyRecord { body: *body, rows: count, index: LogIndex(entry.id.index) };
-                keys.insert(*key, record, time);
-                plan.keys.push(NewKey { part: entry.part, key: *key, record, time, ord: ord as u32 });
+                let scope = entry.key_scope(ord);
+                keys.insert(plan, NewKey { part: entry.part, scope, key: *key, record, time, ord: ord as u32 });
                 if count > 0 {
                     let placed = PlacedRows { part: entry.part, entry: entry.id, index, first, rows: packed.clone() };
                     plan.rows.entry(rows.table).or_default().push(placed);
@@ -232,8 +251,8 @@ fn apply_to_ledger(
     time: LogTime,
 ) -> (Effect, Verdict) {
     let Some(command) = entry.ledger.as_deref() else { return (Effect::None, Verdict::Done) };
+    let is_key_used = command.op.requests().iter().any(|request| keys.get(plan, request.key, time).is_some());
     let (index, changes) = (LogIndex(entry.id.index), plan.values.entry(entry.part).or_default());
-    let is_key_used = command.op.requests().iter().any(|request| keys.get(request.key, time).is_some());
     let ledger = Ledger { partition: entry.part, keys: KeyView { before: known, since: changes } };
     let Update { changes: new, effect, verdict } = ledger.apply(command, index, entry.time, is_key_used);
     changes.extend(new.into_iter().map(|change| (change.key, (index, change.value))));
@@ -244,8 +263,7 @@ fn apply_to_ledger(
     let committed = if verdict == Verdict::Committed(command.stamp) { command.op.requests() } else { &[] };
     for (ord, &KeyedRequest { key, body, rows }) in (0..).zip(committed) {
         let record = KeyRecord { body, rows, index };
-        keys.insert(key, record, time);
-        plan.keys.push(NewKey { part: entry.part, key, record, time, ord });
+        keys.insert(plan, NewKey { part: entry.part, scope: KeyScope::Request, key, record, time, ord });
     }
     (effect, verdict)
 }
@@ -260,7 +278,7 @@ fn apply_transaction(
     time: LogTime,
 ) -> ApplyOutcome {
     let index = LogIndex(entry.id.index);
-    match keys.get(transaction.request, time) {
+    match keys.get(plan, transaction.request, time) {
         Some(found) if found.body == transaction.body => {
             return ApplyOutcome::KeyTransaction { held: found.rows > 0, index: found.index };
         }
@@ -269,8 +287,10 @@ fn apply_transaction(
     }
     let held = apply_changes(plan, known, entry, transaction);
     let record = KeyRecord { body: transaction.body, rows: held.into(), index };
-    keys.insert(transaction.request, record, time);
-    plan.keys.push(NewKey { part: entry.part, key: transaction.request, record, time, ord: 0 });
+    keys.insert(
+        plan,
+        NewKey { part: entry.part, scope: KeyScope::Request, key: transaction.request, record, time, ord: 0 },
+    );
     ApplyOutcome::KeyTransaction { held, index }
 }
 

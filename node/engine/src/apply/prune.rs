@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use raftduck_model::{LogIndex, PartitionId};
 
+use crate::apply::keys::KeyScope;
 use crate::apply::{Applier, write};
 use crate::fault::Fault;
 use crate::store::shared::Shared;
@@ -58,9 +59,9 @@ impl Applier {
         }
         self.stale_rows = 0;
         let partitions = self.shared.partitions.all().into_iter();
-        let oldest = partitions.map(|(id, part)| {
+        let oldest = partitions.flat_map(|(id, part)| {
             let all_gone = LogIndex(part.0.applied.borrow().index().0 + 1);
-            (id, part.0.keys.lock().oldest_index().unwrap_or(all_gone))
+            KeyScope::ALL.map(|scope| (id, scope, part.0.keys.lock().oldest_index(scope).unwrap_or(all_gone)))
         });
         let oldest: Vec<_> = oldest.collect();
         self.write(|connection, _, _| system_tables::prune(connection, &oldest))

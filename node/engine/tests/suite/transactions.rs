@@ -1,6 +1,7 @@
 //! Transactions and old snapshots: a store has the rows of a model, whatever happens to it between their entries.
 
 mod batching;
+mod keys;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -40,6 +41,7 @@ struct Replica {
     outcomes: Vec<ApplyOutcome>,
     /// The keys of the ledger after `log`.
     ledger: Changes,
+    time: LogTime,
 }
 
 fn open_eager(folder: &Path) -> Store {
@@ -67,7 +69,7 @@ impl Replica {
     }
 
     fn of(store: Store, folder: TempDir, table: Table) -> Self {
-        Self { store, folder, table, log: Vec::new(), outcomes: Vec::new(), ledger: Changes::new() }
+        Self { store, folder, table, log: Vec::new(), outcomes: Vec::new(), ledger: Changes::new(), time: LogTime(1) }
     }
 
     fn ledger<T>(&self, read: impl FnOnce(Ledger<'_>) -> T) -> T {
@@ -90,7 +92,7 @@ impl Replica {
     }
 
     async fn add_stamped(&mut self, op: LedgerOp, body: CommandBody) -> ApplyOutcome {
-        let (index, time) = (LogIndex(self.next_index()), LogTime(1));
+        let (index, time) = (LogIndex(self.next_index()), self.time);
         let stamped = LedgerCommand { stamp: self.stamp().max(Stamp::FIRST).plus(1), op };
         let changes = self.ledger(|ledger| ledger.apply(&stamped, index, time, false).changes);
         self.ledger.extend(changes.into_iter().map(|change| (change.key, (index, change.value))));

@@ -48,7 +48,7 @@ impl Replica {
     }
 
     /// Returns how many transactions the other replica took.
-    async fn compare_with_one_that_is_behind(&self) -> u64 {
+    pub(super) async fn compare_with_one_that_is_behind(&self) -> u64 {
         let folder = tempfile::tempdir().unwrap();
         let behind = open_eager(folder.path());
         assert_eq!(apply_all(&behind, 1, 1, self.log.clone()).await, self.outcomes);
