@@ -91,12 +91,17 @@ pub fn expired(Expired { column, cutoff, until }: &Expired) -> String {
 
 /// The condition for the source's rows in any of the spans.
 pub fn in_spans(spans: &[Span]) -> String {
-    any(spans.iter().map(Span::condition))
+    // DuckDB skips row groups only by a conjunct that has nothing but comparisons with constants.
+    let (coarse, exact) = (any(spans.iter().map(Span::coarse_condition)), any(spans.iter().map(Span::exact_condition)));
+    match spans.first().map(|span| span.after.len()) {
+        Some(buckets) if buckets <= SPAN_TERMS => format!("({coarse} AND (_part <= {buckets} OR {exact}))"),
+        _ => format!("({coarse} AND {exact})"),
+    }
 }
 
 impl Span {
-    /// DuckDB skips row groups by the comparisons with constants, and not by a look-up in a list.
-    fn condition(&self) -> String {
+    /// It also holds for some other rows of the partitions that share a term.
+    fn coarse_condition(&self) -> String {
         let width = self.after.len().div_ceil(SPAN_TERMS).max(1);
         let term = |partitions: String, first: usize, count: usize| {
             let least = self.after.iter().skip(first).take(count).min().unwrap_or(&0);
@@ -109,16 +114,14 @@ impl Span {
             .step_by(width)
             .map(|first| term(format!("BETWEEN {} AND {}", first + 1, buckets.min(first + width)), first, width));
         // Partitions that have split off share the positions of their buckets.
-        let mut condition = any(terms.chain([term(format!("> {buckets}"), 0, buckets)]));
-        let (bucket, is_exact) = (
-            Partitioning::bucket_sql(buckets),
-            if width > 1 { String::new() } else { format!("_part <= {buckets} OR ") },
-        );
-        let bounds = [(">", Some(&self.after)), ("<=", self.until.as_ref())];
-        for (operator, bounds) in bounds.into_iter().filter_map(|(operator, bounds)| Some((operator, bounds?))) {
-            condition += &format!(" AND ({is_exact}_idx {operator} ([{}]::UBIGINT[])[{bucket}])", listed(bounds));
-        }
-        condition
+        any(terms.chain([term(format!("> {buckets}"), 0, buckets)]))
+    }
+
+    fn exact_condition(&self) -> String {
+        let bucket = Partitioning::bucket_sql(self.after.len());
+        let position = |positions: &Positions| format!("([{}]::UBIGINT[])[{bucket}]", listed(positions));
+        let upper = self.until.as_ref().map(|until| format!(" AND _idx <= {}", position(until))).unwrap_or_default();
+        format!("_idx > {}{upper}", position(&self.after))
     }
 }
 

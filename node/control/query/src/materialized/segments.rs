@@ -126,6 +126,10 @@ impl Segments {
 
 #[cfg(test)]
 mod tests {
+    use arrow::array::AsArray;
+    use raftduck_engine::plain::PlainDuckDb;
+    use raftduck_sql::materialized::in_spans;
+
     use super::*;
 
     fn segments(batches: &[Option<u64>]) -> Segments {
@@ -139,6 +143,21 @@ mod tests {
         let coverage = segments(&[None, Some(7), Some(3), None, None, Some(4), None]).coverage();
         assert_eq!(coverage.segments, [7, 3, 4]);
         assert_eq!(coverage.gaps, [span(0, Some(10)), span(30, Some(50)), span(60, None)]);
+    }
+
+    #[test]
+    fn duckdb_skips_the_rows_between_two_gaps() {
+        let plain = PlainDuckDb::open_in_memory(256 << 20, 1).unwrap();
+        let rows = "SELECT (range % 3 + 1)::UINTEGER AS _part, range::UBIGINT AS _idx FROM range(1000000)";
+        plain.execute(&format!("CREATE TABLE t AS {rows}")).unwrap();
+        for buckets in [2, 37] {
+            let at = |index: u64| Vec::from_iter(index..index + buckets);
+            let gaps =
+                in_spans(&[Span { after: at(0), until: Some(at(100)) }, Span { after: at(999_000), until: None }]);
+            let plan = plain.query(&format!("EXPLAIN (ANALYZE, FORMAT json) FROM t WHERE {gaps}")).unwrap();
+            let plan: serde_json::Value = plan[0].column(1).as_string::<i32>().value(0).parse().unwrap();
+            assert!(plan["query"]["total_rows_scanned"].as_u64().unwrap() < 250_000, "{plan}");
+        }
     }
 
     #[test]
