@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
@@ -9,6 +10,8 @@ use parking_lot::Mutex;
 pub(crate) const ANY_CATALOG: u64 = 0;
 /// The memory that an entry takes besides its text and value: two map entries, counters and pointers.
 const ENTRY_OVERHEAD: usize = 256;
+/// A value that is asked for less often than this saves next to no time.
+const MAX_IDLE: Duration = Duration::from_secs(2 * 60);
 
 pub(crate) trait MemorySize {
     fn bytes(&self) -> usize;
@@ -29,6 +32,7 @@ impl<T: MemorySize> MemorySize for Option<T> {
 /// A cache with a limit in bytes. If it is exceeded, the least recently used values are evicted.
 pub(crate) struct Cache<V> {
     pub limit_bytes: usize,
+    max_idle: Duration,
     inner: Mutex<Inner<V>>,
 }
 
@@ -45,12 +49,18 @@ struct Entry<V> {
     value: Arc<V>,
     bytes: usize,
     used: u64,
+    used_at: Instant,
 }
 
 impl<V: MemorySize> Cache<V> {
     pub(crate) fn new(limit_bytes: usize) -> Self {
         let inner = Inner { entries: HashMap::new(), order: BTreeMap::new(), clock: 0, bytes: 0 };
-        Self { limit_bytes, inner: Mutex::new(inner) }
+        Self { limit_bytes, max_idle: Duration::MAX, inner: Mutex::new(inner) }
+    }
+
+    /// For texts with their constants, most of which never come again. New values also evict those that have been idle.
+    pub(crate) fn expiring(limit_bytes: usize) -> Self {
+        Self { max_idle: MAX_IDLE, ..Self::new(limit_bytes) }
     }
 
     /// Returns the value for the text, if it was cached for this version of the catalog.
@@ -59,7 +69,7 @@ impl<V: MemorySize> Cache<V> {
         let entry = inner.entries.get_mut(text).filter(|entry| entry.catalog_version == catalog_version)?;
         let key = inner.order.remove(&entry.used)?;
         inner.clock += 1;
-        entry.used = inner.clock;
+        (entry.used, entry.used_at) = (inner.clock, Instant::now());
         inner.order.insert(entry.used, key);
         Some(entry.value.clone())
     }
@@ -72,14 +82,16 @@ impl<V: MemorySize> Cache<V> {
         if bytes > self.limit_bytes {
             return;
         }
-        while inner.bytes + bytes > self.limit_bytes {
-            let Some(oldest) = inner.order.first_key_value().map(|(_, text)| text.clone()) else { break };
+        let is_idle = |entry: &Entry<V>| entry.used_at.elapsed() > self.max_idle;
+        while let Some(oldest) = inner.order.values().next().cloned()
+            && (inner.bytes + bytes > self.limit_bytes || inner.entries.get(&oldest).is_some_and(is_idle))
+        {
             inner.remove(&oldest);
         }
         inner.clock += 1;
         let (key, used): (Arc<str>, u64) = (text.into(), inner.clock);
         inner.order.insert(used, key.clone());
-        inner.entries.insert(key, Entry { catalog_version, value, bytes, used });
+        inner.entries.insert(key, Entry { catalog_version, value, bytes, used, used_at: Instant::now() });
         inner.bytes += bytes;
     }
 }
@@ -117,6 +129,19 @@ mod tests {
             assert!(inner.bytes <= cache.limit_bytes);
             assert_eq!(inner.entries.len(), inner.order.len());
             assert_eq!(inner.entries.values().map(|entry| entry.bytes).sum::<usize>(), inner.bytes);
+        }
+    }
+
+    #[test]
+    fn texts_that_never_come_again_do_not_fill_an_expiring_cache() {
+        for (cache, kept) in [(Cache::expiring(1 << 20), 3), (Cache::new(1 << 20), 101)] {
+            cache.put("repeated", 1, value(1));
+            for number in 0..100 {
+                cache.inner.lock().entries.values_mut().for_each(|entry| entry.used_at -= MAX_IDLE * 2 / 3);
+                cache.put(&number.to_string(), 1, value(1));
+                assert!(cache.get("repeated", 1).is_some());
+            }
+            assert_eq!(cache.inner.lock().entries.len(), kept);
         }
     }
 

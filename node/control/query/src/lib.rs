@@ -133,12 +133,12 @@ impl Statements {
 impl Default for Statements {
     fn default() -> Self {
         Self {
-            parsed: cache::Cache::new(PARSED_BYTES),
+            parsed: cache::Cache::expiring(PARSED_BYTES),
             sequences: sequences::Sequences::default(),
             planned: cache::Cache::new(PLANNED_BYTES),
             reductions: cache::Cache::new(REDUCTIONS_BYTES),
-            early_queries: cache::Cache::new(EARLY_BYTES),
-            with_early_results: cache::Cache::new(EARLY_BYTES),
+            early_queries: cache::Cache::expiring(EARLY_BYTES),
+            with_early_results: cache::Cache::expiring(EARLY_BYTES),
             texts: cache::Cache::new(TEXTS_BYTES),
             defaults: cache::Cache::new(DEFAULTS_BYTES),
             store_answers: cache::Cache::new(STORE_ANSWERS_BYTES),
