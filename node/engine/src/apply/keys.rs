@@ -1,8 +1,8 @@
 //! The idempotency keys that a partition remembers.
 //!
 //! This depends only on the log: of each [`KeyScope`], the last `limit` keys that were written, except those that have
-//! expired. Both rules forget the oldest keys first. So the remembered keys of a scope are always the end of the sequence
-//! of all its keys. Forgotten keys that are still in memory or in the file affect no entry's outcome.
+//! expired. Both rules forget the oldest keys first. So the remembered keys of a scope are always the end of the
+//! sequence of all its keys. Forgotten keys that are still in memory or in the file affect no entry's outcome.
 
 mod queue;
 
@@ -14,8 +14,8 @@ use raftduck_txn::Ledger;
 
 use self::queue::KeyQueue;
 
-/// If a copy of a transaction's write arrives after its key has expired, it begins a new intent, which never commits. That
-/// is safe, but may block other writers until it is undone. So keys outlast the requests that are on their way.
+/// If a copy of a transaction's write arrives after its key has expired, it begins a new intent, which never commits.
+/// That is safe, but may block other writers until it is undone. So keys outlast the requests that are on their way.
 const MIN_TRANSACTION_KEY_AGE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -92,8 +92,8 @@ impl KeyIndex {
             }
     }
 
-    /// What was written under the key. `now` is the log time of the last applied entry. The key of an ended transaction is
-    /// found until it is trimmed.
+    /// What was written under the key. `now` is the log time of the last applied entry. The key of an ended transaction
+    /// is found until it is trimmed.
     pub(crate) fn get(&self, key: KeyDigest, now: LogTime) -> Option<KeyRecord> {
         let found = self.find(key)?;
         self.is_live(&found, self.next_sequence(found.scope), now, unknown_intents).then_some(found.record)

@@ -1,5 +1,5 @@
-//! The keys of one scope in the order of their writes, with an index by digest. A worker may have millions, so the index
-//! has only their numbers.
+//! The keys of one scope in the order of their writes, with an index by digest. A worker may have millions, so the
+//! index has only their numbers.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
