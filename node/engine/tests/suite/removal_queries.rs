@@ -170,25 +170,27 @@ async fn only_the_removal_of_a_tables_last_partition_waits_for_older_queries() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn other_partitions_are_written_while_a_partitions_rows_are_deleted() {
     let (_folder, store) = fresh();
-    for partition in 1..=2 {
-        apply(&store, partition, 1, set_schema(&events())).await;
+    apply(&store, 2, 1, set_schema(&events())).await;
+    let (mut index, mut meanwhile, mut attempts) = (2, 0, 0..5);
+    // On a busy machine, the removal may end before this thread runs again.
+    while meanwhile == 0 {
+        assert!(attempts.next().is_some(), "nothing was applied meanwhile");
+        apply(&store, 1, 1, set_schema(&events())).await;
+        for index in 2..32 {
+            apply(&store, 1, index, insert(&events(), index.into(), &rows(index as i64 * 100_000, 100_000))).await;
+        }
+        let removal = tokio::spawn({
+            let store = store.clone();
+            async move { store.remove(ONE).await }
+        });
+        wait_applied(&store, ONE, |applied| applied.last.is_none()).await;
+        while store.inconsistent(ONE).is_some() {
+            apply(&store, 2, index, insert(&events(), index.into(), &rows(index as i64 * 10, 10))).await;
+            index += 1;
+            meanwhile += u32::from(store.inconsistent(ONE).is_some());
+        }
+        timeout(SOON, removal).await.expect("the removal never ends").unwrap().unwrap();
     }
-    for index in 2..32 {
-        apply(&store, 1, index, insert(&events(), index.into(), &rows(index as i64 * 100_000, 100_000))).await;
-    }
-    let removal = tokio::spawn({
-        let store = store.clone();
-        async move { store.remove(ONE).await }
-    });
-    wait_applied(&store, ONE, |applied| applied.last.is_none()).await;
-    let (mut index, mut meanwhile) = (2, 0);
-    while store.inconsistent(ONE).is_some() {
-        apply(&store, 2, index, insert(&events(), index.into(), &rows(index as i64 * 10, 10))).await;
-        index += 1;
-        meanwhile += u32::from(store.inconsistent(ONE).is_some());
-    }
-    assert!(meanwhile > 0, "nothing was applied meanwhile");
-    timeout(SOON, removal).await.expect("the removal never ends").unwrap().unwrap();
     let left = "SELECT count(*) FROM store.main.t1";
     assert_eq!(number(&store, left, &[]).await, (index as i64 - 2) * 10);
     // A partition that is created again while its old rows are still being deleted is complete.
