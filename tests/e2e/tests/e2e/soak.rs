@@ -56,7 +56,7 @@ async fn nothing_is_lost_and_nothing_grows() -> Result<()> {
         if time < SHORTEST_TO_LEVEL_OFF {
             return Ok(format!("{checked} NOT CHECKED in so short a run: whether memory, files and logs level off."));
         }
-        let growing = usage.growing(calm, calm + time / 4);
+        let growing = usage.growing(&(calm..calm + time / 2));
         ensure!(growing.is_empty(), "these do not level off: {}. {checked}", growing.join("; "));
         Ok(format!("{checked} Memory, files and logs have levelled off."))
     });

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fs;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -18,15 +19,31 @@ use super::load::{BATCH_ROWS, SteadyLoad};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const MIB: f64 = (1 << 20) as f64;
-/// A peak may exceed the earlier one by this factor, plus so many MiB or files.
-const TOLERANCE: (f64, f64) = (1.15, 16.0);
-/// The log grows and shrinks by whole segments, so its peaks may differ by one instead.
-const SEGMENT_MIB: f64 = 64.0;
 
 const MEMORY: &str = "Memory, MiB";
 const OPEN_FILES: &str = "Open files and sockets";
 const ROWS: &str = "DuckDB's file, MiB";
 const LOG: &str = "Raft log, MiB";
+
+/// The time without events is divided into `windows`. In the last one, a percentile of the quantity may be `factor`
+/// times that of the window before, plus `slack` MiB or files.
+struct GrowthLimit {
+    quantity: &'static str,
+    percentile: usize,
+    windows: u32,
+    factor: f64,
+    slack: f64,
+}
+
+const GROWTH_LIMITS: [GrowthLimit; 5] = [
+    GrowthLimit { quantity: MEMORY, percentile: 100, windows: 2, factor: 1.15, slack: 16.0 },
+    // An early peak would hide a slow leak. The first window is left to the caches of restarted pods.
+    GrowthLimit { quantity: MEMORY, percentile: 50, windows: 3, factor: 1.05, slack: 8.0 },
+    GrowthLimit { quantity: OPEN_FILES, percentile: 100, windows: 2, factor: 1.15, slack: 16.0 },
+    GrowthLimit { quantity: ROWS, percentile: 100, windows: 2, factor: 1.15, slack: 16.0 },
+    // The log grows and shrinks by whole segments.
+    GrowthLimit { quantity: LOG, percentile: 100, windows: 2, factor: 1.0, slack: 64.0 },
+];
 
 pub(super) type Series = Vec<(Duration, f64)>;
 
@@ -75,22 +92,28 @@ impl Usage {
         Ok(())
     }
 
-    /// Describes the quantities that are higher after `middle` than from `start` until then, or were not measured.
-    pub(super) fn growing(&self, start: Duration, middle: Duration) -> Vec<String> {
-        let judge = |quantity| {
-            let samples = || self.0.get(quantity).into_iter().flat_map(BTreeMap::iter);
-            let peaks = Vec::from_iter(samples().filter_map(|(pod, series)| {
-                let peak = |from, to| {
-                    series.iter().filter(|(time, _)| (from..to).contains(time)).map(|it| it.1).reduce(f64::max)
-                };
-                Some((pod, peak(start, middle)?, peak(middle, Duration::MAX)?))
+    /// Describes the quantities that still grow in the time without events, or were not measured.
+    pub(super) fn growing(&self, calm: &Range<Duration>) -> Vec<String> {
+        let judge = |limit: &GrowthLimit| {
+            let (quantity, window) = (limit.quantity, (calm.end - calm.start) / limit.windows);
+            let pods = self.0.get(quantity).into_iter().flatten();
+            let levels = Vec::from_iter(pods.filter_map(|(pod, series)| {
+                let level = |end| percentile(series, end - window..end, limit.percentile);
+                Some((pod, level(calm.end - window)?, level(calm.end)?))
             }));
-            let (factor, slack) = if quantity == LOG { (1.0, SEGMENT_MIB) } else { TOLERANCE };
-            match peaks.iter().find(|(_, early, late)| *late > early * factor + slack) {
-                Some((pod, early, late)) => Some(format!("{quantity} of {pod}: from {early:.0} to {late:.0}")),
-                None => peaks.is_empty().then(|| format!("{quantity}: not measured")),
+            match levels.iter().find(|(_, early, late)| *late > early * limit.factor + limit.slack) {
+                Some((pod, early, late)) => {
+                    Some(format!("{quantity} of {pod}: p{} from {early:.0} to {late:.0}", limit.percentile))
+                }
+                None => levels.is_empty().then(|| format!("{quantity}: not measured")),
             }
         };
-        [MEMORY, OPEN_FILES, ROWS, LOG].into_iter().filter_map(judge).collect()
+        GROWTH_LIMITS.iter().filter_map(judge).collect()
     }
+}
+
+fn percentile(series: &Series, window: Range<Duration>, percent: usize) -> Option<f64> {
+    let mut values = Vec::from_iter(series.iter().filter(|(time, _)| window.contains(time)).map(|(_, value)| *value));
+    values.sort_by(f64::total_cmp);
+    Some(values[values.len().checked_sub(1)? * percent / 100])
 }
