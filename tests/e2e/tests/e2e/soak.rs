@@ -18,7 +18,7 @@ use self::usage::Usage;
 use crate::backups;
 
 /// In a shorter time, caches and the tables' history are still filling up.
-const SHORTEST_TO_LEVEL_OFF: Duration = Duration::from_secs(60 * 60);
+const SHORTEST_TO_LEVEL_OFF: Duration = Duration::from_secs(30 * 60);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a Kubernetes: cargo xtask soak"]
