@@ -81,7 +81,6 @@ impl Gateway {
         }))
     }
 
-    #[cfg(any(test, feature = "testkit"))]
     #[allow(clippy::unwrap_used)]
     pub fn without_tokens(control: Arc<Control>) -> Self {
         Self::new(control, Auth::load(None, None).unwrap(), CancellationToken::new())

@@ -27,7 +27,6 @@ pub use raftduck_cluster::control::Control;
 pub use raftduck_cluster::metrics::DEFINITIONS as METRICS;
 pub use raftduck_cluster::running::CancelKey;
 pub use raftduck_cluster::startup::start;
-#[cfg(feature = "testkit")]
 pub use raftduck_cluster::testkit;
 pub use raftduck_cluster::{catalog, keys, metrics, view};
 pub use raftduck_maintenance::archive;

@@ -254,5 +254,4 @@ async fn ask(control: &Control, store: StoreId, groups: Vec<u32>, catalog_versio
     outcomes
 }
 
-#[cfg(any(test, feature = "testkit"))]
 pub mod testkit;

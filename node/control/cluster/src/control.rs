@@ -164,7 +164,6 @@ impl Control {
     }
 
     /// A gateway for tests: its view is what `view` contains, and it connects to no cluster.
-    #[cfg(any(test, feature = "testkit"))]
     #[allow(clippy::unwrap_used)]
     pub fn scripted(view: watch::Receiver<Arc<ClusterView>>, stores: Arc<Stores>) -> Self {
         let metrics = Arc::new(Metrics::new().unwrap());
@@ -196,7 +195,6 @@ impl Control {
     }
 
     /// For tests, before there is a second handle.
-    #[cfg(any(test, feature = "testkit"))]
     #[allow(clippy::unwrap_used)]
     pub fn shared_mut(&mut self) -> &mut Shared {
         Arc::get_mut(&mut self.shared).unwrap()

@@ -19,7 +19,6 @@ pub mod scratch;
 pub mod source_status;
 pub mod startup;
 pub mod table_locks;
-#[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
 pub mod transaction;
 pub mod view;

@@ -19,7 +19,6 @@ mod mode;
 mod outcome;
 mod result;
 pub mod split;
-#[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
 
 pub use append::Order;

@@ -34,7 +34,6 @@ impl ScratchPool {
     }
 
     /// A pool for tests. Their program cannot be started as a child process.
-    #[cfg(any(test, feature = "testkit"))]
     pub(crate) fn in_this_process() -> Result<Self, ScratchError> {
         Ok(Self { free: Arc::new(Mutex::new(vec![Scratch::open()?])), turns: FairQueue::new(1, 1) })
     }

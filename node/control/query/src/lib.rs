@@ -42,7 +42,6 @@ pub mod ship;
 pub mod show;
 pub mod stored_rows;
 pub mod system_tables;
-#[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
 
 pub use error::StatementError;

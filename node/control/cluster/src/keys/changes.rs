@@ -128,7 +128,6 @@ fn revision_gone(detail: String) -> Problem {
         .hint("watch from now on, and then read everything again: so no change is missed")
 }
 
-#[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
 #[cfg(test)]
 mod tests;
