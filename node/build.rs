@@ -1,6 +1,6 @@
 //! Tells `raftduck` where to look for DuckDB's library, in this order:
 //!
-//! 1. Where the engine's build script left it, for the program in the target directory.
+//! 1. Where the build script of `raftduck-duckdb` left it, for the program in the target directory.
 //! 2. In a copy under `$CARGO_HOME/lib/raftduck`. `cargo install` keeps nothing but the program, and a build script
 //!    cannot learn where that goes. `RAFTDUCK_LIB_HOME` names another directory, or none if it is empty.
 //! 3. In `../lib`, for the archive and the image.

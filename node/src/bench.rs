@@ -4,7 +4,7 @@ use std::convert::identity;
 
 use raftduck_bench::{BackupBaseline, BackupOptions, Benchmark, Scale, ScaleOptions, Target};
 use raftduck_control::ConnectionSettings;
-use raftduck_engine::resources::Machine;
+use raftduck_duckdb::resources::Machine;
 use raftduck_wire::admin::AdminClient;
 use raftduck_wire::client::direct_to_workers;
 use raftduck_wire::credential::Credential;

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::bail;
-use raftduck_engine::resources::Machine;
+use raftduck_duckdb::resources::Machine;
 use raftduck_model::meta::LEVEL;
 use raftduck_terminal::print;
 use tokio_util::sync::CancellationToken;

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU16;
 
-use raftduck_engine::resources::Machine;
+use raftduck_duckdb::resources::Machine;
 use raftduck_model::ByteSize;
 
 /// The smallest share. With less, a process cannot do useful work with DuckDB.

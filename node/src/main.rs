@@ -14,6 +14,7 @@ mod exit;
 mod local;
 mod logs;
 mod machine;
+mod profile;
 mod roles;
 mod shutdown;
 
@@ -25,7 +26,7 @@ use cli::{Cli, Command};
 use client::status::{self, Section};
 use client::{backup, dump, export, health, ingest, kv, queue, shell, source, work};
 use mimalloc::MiMalloc;
-use raftduck_engine::resources::Machine;
+use raftduck_duckdb::resources::Machine;
 use raftduck_terminal::print;
 use tokio::runtime::{Builder, Runtime};
 
@@ -37,13 +38,20 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
     let cli = cli::parse();
+    if let Err(error) = raftduck_duckdb::hooks::check_library() {
+        eprint_line!("raftduck: {error}");
+        return ExitCode::FAILURE;
+    }
     if matches!(cli.command, Command::QueryProcess) {
         // Runs before the logs and the runtime start, since the child's memory and standard streams belong to the
         // statement.
-        return raftduck_engine::run_child();
+        return raftduck_duckdb::run_child(raftduck_engine::try_table);
     }
     // These commands call their own gateway, and have no flags for another one.
     let is_local = matches!(cli.command, Command::Demo(_) | Command::Dev(_) | Command::Bench(_));
+    if is_local && profile::IS_UNOPTIMISED {
+        eprint_line!("note: {}", profile::NOT_FOR_MEASURING);
+    }
     match logs::start(&cli.log).and_then(|()| runtime()?.block_on(run(cli))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -57,7 +65,11 @@ fn main() -> ExitCode {
 }
 
 fn runtime() -> std::io::Result<Runtime> {
-    Builder::new_multi_thread().worker_threads(Machine::current().runtime_threads()).enable_all().build()
+    let mut builder = Builder::new_multi_thread();
+    if profile::IS_UNOPTIMISED {
+        builder.thread_stack_size(profile::UNOPTIMISED_STACK_BYTES);
+    }
+    builder.worker_threads(Machine::current().runtime_threads()).enable_all().build()
 }
 
 async fn run(cli: Cli) -> anyhow::Result<()> {

@@ -1,15 +1,16 @@
 //! `raftduck worker` and `raftduck control`: read the options, prepare the process, and run the worker's or the
 //! gateway's crate.
 
-use raftduck_engine::resources::{Machine, engine_threads, query_processes};
-use raftduck_engine::{StoreOptions, missing_protections, program};
+use raftduck_duckdb::resources::{Machine, engine_threads, query_processes};
+use raftduck_duckdb::{hooks, missing_protections, program};
+use raftduck_engine::StoreOptions;
 use raftduck_model::ByteSize;
 use rustix::fs::Mode;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 use tokio_util::sync::CancellationToken;
 
 use crate::cli::roles::{ControlOptions, WorkerOptions};
-use crate::shutdown;
+use crate::{profile, shutdown};
 
 /// The limit of open files that macOS accepts where it refuses an infinite one.
 const OPEN_FILES: u64 = 10_240;
@@ -50,6 +51,10 @@ fn log_resources(duckdb_bytes: u64, query_threads: usize, query_processes: Optio
     if duckdb_bytes > machine.memory_bytes / 2 {
         tracing::warn!("--memory is more than half of the memory: the system may kill this process under load");
     }
+    if profile::IS_UNOPTIMISED {
+        tracing::warn!("{}", profile::NOT_FOR_MEASURING);
+    }
+    hooks::missing().iter().for_each(|warning| tracing::warn!("{warning}"));
     tokio::spawn(async {
         match missing_protections(&program()).await {
             Ok(warnings) => warnings.iter().for_each(|warning| tracing::warn!("{warning}")),

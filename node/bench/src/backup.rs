@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::{SignedDuration, Timestamp};
-use raftduck_engine::plain::{Durability, PlainDuckDb};
+use raftduck_duckdb::plain::{Durability, PlainDuckDb};
 use raftduck_terminal::encode_ipc;
 use raftduck_wire::client::{ClientConfig, Rows, RowsOptions};
 use raftduck_wire::http::{OperationKind, OperationRequest, SqlRequest, media};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use arrow::array::RecordBatch;
 use arrow::ipc::reader::StreamReader;
-use raftduck_engine::plain::{Durability, PlainDuckDb};
+use raftduck_duckdb::plain::{Durability, PlainDuckDb};
 use raftduck_terminal::{TextTable, new_table};
 use raftduck_wire::client::{Client, ClientConfig, ClientError};
 use raftduck_wire::http::{SqlRequest, media};

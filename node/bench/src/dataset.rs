@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-use raftduck_engine::plain::PlainDuckDb;
+use raftduck_duckdb::plain::PlainDuckDb;
 use raftduck_model::ident::quote;
 use raftduck_terminal::TextTable;
 use raftduck_wire::client::{Client, Rows, RowsOptions};

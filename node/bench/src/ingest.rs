@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use arrow::array::RecordBatch;
 use bytes::Bytes;
-use raftduck_engine::plain::{Durability, PlainDuckDb};
+use raftduck_duckdb::plain::{Durability, PlainDuckDb};
 use raftduck_wire::client::{Client, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use raftduck_engine::plain::{Durability, PlainDuckDb};
+use raftduck_duckdb::plain::{Durability, PlainDuckDb};
 use raftduck_wire::admin::AdminClient;
 use raftduck_wire::client::{Client, ClientConfig};
 

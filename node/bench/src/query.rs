@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raftduck_engine::plain::PlainDuckDb;
+use raftduck_duckdb::plain::PlainDuckDb;
 use raftduck_terminal::TextTable;
 use raftduck_wire::http::{SqlRequest, media};
 

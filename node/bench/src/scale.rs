@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use raftduck_engine::plain::{Durability, PlainDuckDb};
+use raftduck_duckdb::plain::{Durability, PlainDuckDb};
 use raftduck_model::ident::quote;
 use raftduck_terminal::new_table;
 use raftduck_wire::client::{Client, ClientConfig};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use parking_lot::Mutex;
-use raftduck_engine::Fault;
-use raftduck_engine::plain::PlainDuckDb;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::plain::PlainDuckDb;
 use raftduck_wire::client::{Client, JobAction, KeyIs, Rows, RowsOptions};
 use raftduck_wire::http::{CompleteRequest, LeaseRequest, NewJob, SqlRequest, media};
 use serde_json::value::to_raw_value;

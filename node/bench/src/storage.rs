@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use arrow::compute::concat_batches;
 use jiff::Timestamp;
-use raftduck_engine::plain::PlainDuckDb;
+use raftduck_duckdb::plain::PlainDuckDb;
 use raftduck_model::limits::STATEMENT_TIME;
 use raftduck_terminal::{TextTable, encode_ipc};
 use raftduck_wire::client::{Client, ClientConfig, Rows, RowsOptions};

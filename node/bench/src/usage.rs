@@ -1,6 +1,6 @@
 //! Reads the CPU time and the memory of processes from the kernel.
 
-use raftduck_engine::system_memory::kernel_bytes;
+use raftduck_duckdb::system_memory::kernel_bytes;
 
 /// `USER_HZ`, the unit of CPU time in /proc, on every architecture that Rust and DuckDB support under Linux.
 const TICKS_PER_SECOND: f64 = 100.0;

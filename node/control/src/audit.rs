@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use raftduck_cluster::audit::COLUMNS;
 use raftduck_cluster::catalog;
 use raftduck_formats::Format;
@@ -23,19 +24,21 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 impl Gateway {
     /// Never returns.
-    pub async fn keep_audit_log(self) {
-        let queue = &self.control.audit;
-        loop {
-            let _ = timeout(INTERVAL, queue.urgent.notified()).await;
-            let (pending, key) = (queue.take(&self.control.name), Uuid::new_v4().to_string());
-            while !pending.lines.is_empty()
-                && let Err(problem) = Box::pin(self.append_audit(&pending.lines, &key)).await
-            {
-                tracing::warn!(error = problem.body().detail, "entries of the audit log wait to be written");
-                sleep(4 * INTERVAL).await;
+    pub fn keep_audit_log<'a>(self) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let queue = &self.control.audit;
+            loop {
+                let _ = timeout(INTERVAL, queue.urgent.notified()).await;
+                let (pending, key) = (queue.take(&self.control.name), Uuid::new_v4().to_string());
+                while !pending.lines.is_empty()
+                    && let Err(problem) = Box::pin(self.append_audit(&pending.lines, &key)).await
+                {
+                    tracing::warn!(error = problem.body().detail, "entries of the audit log wait to be written");
+                    sleep(4 * INTERVAL).await;
+                }
+                queue.confirm(&pending);
             }
-            queue.confirm(&pending);
-        }
+        })
     }
 
     async fn append_audit(&self, lines: &[u8], key: &str) -> Result<(), Problem> {

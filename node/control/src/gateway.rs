@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::keys::changes;
 use raftduck_cluster::{catalog, query_log};
-use raftduck_engine::{FairQueue, QueuePermit};
+use raftduck_duckdb::{FairQueue, QueuePermit};
 use raftduck_maintenance::retention::enforce_retention;
 use raftduck_maintenance::views::maintain_views;
 use raftduck_model::meta::Meta;

@@ -4,6 +4,7 @@ use std::hash::BuildHasher;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use raftduck_auth::api_token;
 use raftduck_auth::oidc;
@@ -49,14 +50,16 @@ pub(crate) fn new_role_id() -> u64 {
 
 impl Gateway {
     /// `secret` is a token of any kind, or the password of the attempt's user.
-    pub async fn log_in(&self, attempt: Attempt, secret: Option<&[u8]>) -> Result<Bearer, Problem> {
-        match (self.auth.bearer(secret), secret.filter(|secret| !secret.is_empty())) {
-            (Ok(bearer), _) => self.admit(attempt, bearer).await,
-            (Err(missing), None) => Err(missing),
-            (Err(unknown), Some(secret)) => {
-                Box::pin(self.log_in_user(attempt, &String::from_utf8_lossy(secret), unknown)).await
+    pub fn log_in<'a>(&'a self, attempt: Attempt, secret: Option<&'a [u8]>) -> BoxFuture<'a, Result<Bearer, Problem>> {
+        Box::pin(async move {
+            match (self.auth.bearer(secret), secret.filter(|secret| !secret.is_empty())) {
+                (Ok(bearer), _) => self.admit(attempt, bearer).await,
+                (Err(missing), None) => Err(missing),
+                (Err(unknown), Some(secret)) => {
+                    Box::pin(self.log_in_user(attempt, &String::from_utf8_lossy(secret), unknown)).await
+                }
             }
-        }
+        })
     }
 
     async fn log_in_user(&self, mut attempt: Attempt, secret: &str, unknown: Problem) -> Result<Bearer, Problem> {

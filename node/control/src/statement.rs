@@ -3,6 +3,7 @@
 use futures::future::BoxFuture;
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
+use raftduck_legacy::WritePath;
 use raftduck_maintenance::views;
 use raftduck_model::access::AccessError;
 use raftduck_model::catalog::Definition;
@@ -16,7 +17,7 @@ use raftduck_sql::head::CatalogStatement;
 use raftduck_sql::{Insert, ParsedStatement};
 use raftduck_wire::http::Consistency;
 use raftduck_write::computed::next_values::select_next_values;
-use raftduck_write::{alter, ddl, definition, dml};
+use raftduck_write::{alter, ddl, definition};
 use tokio::time::timeout_at;
 
 mod describe;
@@ -126,7 +127,7 @@ async fn attempt(work: Execution<'_>) -> Result<StatementOutcome, StatementError
     // Writes have deadlines of their own, and their errors say what was written. Queries just end at the deadline.
     // Large futures are boxed, since each small INSERT would copy their bytes.
     match ParsedStatement::clone(&asked.head) {
-        ParsedStatement::CreateTable(head) => Box::pin(ddl::create(work, head)).await.map(StatementOutcome::Done),
+        ParsedStatement::CreateTable(head) => ddl::create(work, head).await.map(StatementOutcome::Done),
         ParsedStatement::CreateSequence { name, sequence, existing } => {
             Box::pin(ddl::create_object(work, &name, Definition::Sequence(sequence), existing))
                 .await
@@ -138,26 +139,24 @@ async fn attempt(work: Execution<'_>) -> Result<StatementOutcome, StatementError
                 .await
                 .map(StatementOutcome::Done)
         }
-        ParsedStatement::Catalog(head) => Box::pin(ddl::objects::run(work, head)).await.map(StatementOutcome::Done),
+        ParsedStatement::Catalog(head) => ddl::objects::run(work, head).await.map(StatementOutcome::Done),
         ParsedStatement::Access(statement) => Box::pin(crate::access::run(work, statement)).await,
-        ParsedStatement::CreateMaterializedView(head) => {
-            Box::pin(views::create(work, head)).await.map(StatementOutcome::Done)
-        }
-        ParsedStatement::Refresh { name } => Box::pin(views::refresh(work, &name)).await.map(StatementOutcome::Done),
+        ParsedStatement::CreateMaterializedView(head) => views::create(work, head).await.map(StatementOutcome::Done),
+        ParsedStatement::Refresh { name } => views::refresh(work, &name).await.map(StatementOutcome::Done),
         ParsedStatement::AlterOptions { table, if_exists, changes } => {
             Box::pin(alter::set_options(work, &table, if_exists, changes)).await.map(StatementOutcome::Done)
         }
-        ParsedStatement::AlterTable(head) => Box::pin(alter::run(work, &head)).await.map(StatementOutcome::Done),
+        ParsedStatement::AlterTable(head) => alter::run(work, &head).await.map(StatementOutcome::Done),
         ParsedStatement::InsertValues(_)
         | ParsedStatement::InsertSelect(_)
         | ParsedStatement::CreateTableAs(_)
         | ParsedStatement::Copy(_)
         | ParsedStatement::WithWrites(_)
         | ParsedStatement::Truncate { .. }
-        | ParsedStatement::Change(_) => dml::run(work).await,
+        | ParsedStatement::Change(_) => WritePath::of(control).run(work).await,
         ParsedStatement::Select { text, explain } => {
             let text = if explain.is_none() { Box::pin(select_next_values(work, text)).await? } else { text };
-            let expanded = Box::pin(work.expand_pivots(&text)).await?;
+            let expanded = work.expand_pivots(&text).await?;
             let query = expanded.text().unwrap_or(&text);
             if explain.is_some()
                 && Box::pin(work.parse(query, &control.view().meta)).await.is_ok_and(|it| it.is_guarded())
@@ -166,7 +165,7 @@ async fn attempt(work: Execution<'_>) -> Result<StatementOutcome, StatementError
                     AccessError::Denied("to use EXPLAIN: the plan would show rows that are hidden".to_owned()).into()
                 );
             }
-            let answer = timeout_at(asked.deadline, Box::pin(work.select_for_client(query, explain))).await;
+            let answer = timeout_at(asked.deadline, work.select_for_client(query, explain)).await;
             let answer = answer.unwrap_or_else(|_| Err(asked.timeout_error()));
             let answer = answer.map_err(|error| error.map_offset(|offset| expanded.user_offset(offset)));
             // Recorded here and not in `select`: a statement that writes what it selects counts only as a write.

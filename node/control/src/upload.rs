@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_cluster::catalog::{self, CatalogStaleness};
 use raftduck_cluster::route::Chunk;
 use raftduck_formats::{Body, IngestError, MESSAGE_BYTES, MemoryReserver, ReserveError};
+use raftduck_legacy::WritePath;
 use raftduck_model::access::{Privileges, RowTest, Securable};
 use raftduck_model::{BodyDigest, Column, OnConflict, Table};
 use raftduck_query::{Execution, StatementRequest};
@@ -17,7 +20,7 @@ use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::RowsAnswer;
 use raftduck_write::computed::Evaluator;
 use raftduck_write::dml::permit::Permit;
-use raftduck_write::rows::{self, Splitter, Target, Write};
+use raftduck_write::rows::{Splitter, Target, Write};
 use raftduck_write::truncation::Truncation;
 use tokio::time::Instant;
 
@@ -72,18 +75,20 @@ pub struct Upload<'a> {
 
 impl Upload<'_> {
     /// Writes the rows to the table of this name.
-    pub async fn to_table(&self, name: &str, options: &Options) -> Result<RowsAnswer, Problem> {
-        let written = async {
-            let within = self.transaction(options).await?;
-            let control = &self.session.acting().within(within.clone());
-            let write = || self.write_with(within.as_ref(), options, || self.target(control, name, options));
-            self.evolving(within.as_ref(), name, options, write).await
-        };
-        let answer = self.logged(name, written).await?;
-        if answer.created {
-            self.session.audit("CREATE TABLE", &answer.table, "-- for an upload".to_owned(), None).await;
-        }
-        Ok(answer)
+    pub fn to_table<'a>(&'a self, name: &'a str, options: &'a Options) -> BoxFuture<'a, Result<RowsAnswer, Problem>> {
+        Box::pin(async move {
+            let written = async {
+                let within = self.transaction(options).await?;
+                let control = &self.session.acting().within(within.clone());
+                let write = || self.write_with(within.as_ref(), options, || self.target(control, name, options));
+                self.evolving(within.as_ref(), name, options, write).await
+            };
+            let answer = self.logged(name, written).await?;
+            if answer.created {
+                self.session.audit("CREATE TABLE", &answer.table, "-- for an upload".to_owned(), None).await;
+            }
+            Ok(answer)
+        })
     }
 
     async fn transaction(&self, options: &Options) -> Result<Option<Arc<Transaction>>, Problem> {
@@ -93,15 +98,21 @@ impl Upload<'_> {
     }
 
     /// Writes the rows to a table that a server defines, partitioned by its first column. Any writer may create it.
-    pub async fn to_builtin_table(&self, name: &str, columns: &[Column]) -> Result<RowsAnswer, Problem> {
-        self.session.bearer().check_unlimited(Role::Write, "use the legacy API")?;
-        let target = || async {
-            Ok(match self.session.gateway().control.view().meta.table(name) {
-                Some(table) => Target::Table(table.clone().into()),
-                None => Target::New { name: name.to_owned(), columns: columns.to_vec(), key: Some(0) },
-            })
-        };
-        self.logged(name, self.write(OnConflict::Fail, target)).await
+    pub fn to_builtin_table<'a>(
+        &'a self,
+        name: &'a str,
+        columns: &'a [Column],
+    ) -> BoxFuture<'a, Result<RowsAnswer, Problem>> {
+        Box::pin(async move {
+            self.session.bearer().check_unlimited(Role::Write, "use the legacy API")?;
+            let target = || async {
+                Ok(match self.session.gateway().control.view().meta.table(name) {
+                    Some(table) => Target::Table(table.clone().into()),
+                    None => Target::New { name: name.to_owned(), columns: columns.to_vec(), key: Some(0) },
+                })
+            };
+            self.logged(name, self.write(OnConflict::Fail, target)).await
+        })
     }
 
     async fn logged(
@@ -167,9 +178,10 @@ impl Upload<'_> {
             let read = |mut splitter: Splitter| {
                 // A retry completes the request.
                 splitter.is_repeatable |= within.is_some();
-                self.parse_and_split(control, splitter, &notes)
+                self.parse_and_split(control, splitter, &notes).boxed()
             };
-            rows::upsert(control, &session.gateway().statements, write, on_conflict, read).await
+            let statements = &session.gateway().statements;
+            Ok(WritePath::of(control).write_rows(control, statements, write, on_conflict.into(), &read).await?.0)
         };
         let answer = catalog::with_current_catalog(control, deadline, false, staleness, write).await?;
         Ok(RowsAnswer { notes: notes.into_inner(), ..answer })

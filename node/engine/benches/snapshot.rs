@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use raftduck_engine::system_memory::kernel_bytes;
+use raftduck_duckdb::system_memory::kernel_bytes;
 use raftduck_engine::{ApplyBatch, EngineEntry, Store, StoreOptions};
 use raftduck_model::{LogId, PartitionId, Payload, ReplicaId};
 use support::entry;

@@ -6,7 +6,6 @@
 //! load go to the write buffer first (`buffering`).
 
 pub(crate) mod aliases;
-pub(crate) mod appendable;
 mod buffering;
 pub(crate) mod catalog;
 mod commit;
@@ -20,7 +19,6 @@ pub(crate) mod entry;
 pub(crate) mod failed_entries;
 mod gather;
 pub(crate) mod hidden;
-pub(crate) mod insert;
 mod install;
 pub(crate) mod journal;
 pub(crate) mod keys;
@@ -46,6 +44,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 use raftduck_model::{LogId, LogTime, PartitionId, Table, TableId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -58,7 +57,6 @@ use crate::apply::plan::DecodedEntry;
 use crate::apply::prune::ReplacedValues;
 use crate::apply::removal::Removals;
 use crate::apply::reply::ApplyOutcome;
-use crate::fault::Fault;
 
 use crate::store::block_cache::BlockCache;
 use crate::store::shared::Shared;

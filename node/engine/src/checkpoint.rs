@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 
 use crate::apply::journal::Journal;
-use crate::fault::Fault;
 use crate::store::shared::Shared;
 use crate::system_tables::values::ValueLayout;
 use crate::write_buffer::Scope;

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 use raftduck_model::TableId;
-
-use crate::fault::Fault;
 
 /// The columns before the table's own.
 pub(crate) const HIDDEN_COLUMNS: [&str; 4] = ["_part", "_idx", "_ord", "_del"];

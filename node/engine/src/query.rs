@@ -3,20 +3,11 @@
 //! The statement runs in a read-only transaction, on a DuckDB connection of its own and on a thread of the query pool.
 //! [`crate::query::begin`] starts the transaction.
 
-pub(crate) mod allocation_limit;
-pub(crate) mod arrow_result;
 pub(crate) mod begin;
 mod buffered;
 mod changes;
-pub(crate) mod coalesce;
-pub(crate) mod crowd;
-pub(crate) mod fair_queue;
-pub(crate) mod given;
 pub(crate) mod pinned;
 pub(crate) mod pool;
-pub(crate) mod profile;
-pub(crate) mod running;
-pub(crate) mod scanned;
 pub(crate) mod session;
 pub(crate) mod slots;
 pub(crate) mod snapshot;
@@ -33,22 +24,21 @@ use std::time::{Duration, Instant};
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use duckdb::Connection;
+use raftduck_duckdb::arrow_result::{MAX_CACHED_SQL_BYTES, Prepared};
+use raftduck_duckdb::arrow_scan::ArrowScan;
+use raftduck_duckdb::coalesce::BatchCoalescer;
+use raftduck_duckdb::instance::Connector;
+use raftduck_duckdb::running::{EndReason, Query, RunningQueries};
+use raftduck_duckdb::sql::check_one_select;
+use raftduck_duckdb::{Profile, QueryError, ScanStats, arrow_result, profile, scanned};
 use raftduck_model::{LogIndex, PartitionId};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
-use crate::arrow_scan::ArrowScan;
-use crate::error::QueryError;
-use crate::query::arrow_result::{MAX_CACHED_SQL_BYTES, Prepared};
 use crate::query::begin::{Admitted, StartedQuery};
-use crate::query::coalesce::BatchCoalescer;
-use crate::query::profile::Profile;
-use crate::query::running::{EndReason, Query, RunningQueries};
-use crate::query::scanned::ScanStats;
 use crate::query::session::QuerySession;
 use crate::query::slots::Slots;
 use crate::query::spec::QuerySpec;
-use crate::store::instance::Connector;
 use crate::store::shared::Shared;
 
 /// The number of result batches that may wait for the reader if [`Slots::unread_budget`] has room for them. If the rest
@@ -236,7 +226,7 @@ fn answer(
 ) -> Option<QuerySession> {
     let scans = session.scans();
     let ran = |connection: &Connection| {
-        let checked = if spec.is_one_select { Ok(()) } else { view::check_one_select(connection, &spec.sql).map(drop) };
+        let checked = if spec.is_one_select { Ok(()) } else { check_one_select(connection, &spec.sql).map(drop) };
         let prepared = checked.and_then(|()| Ok(arrow_result::prepare(connection, &spec.sql)?));
         prepared.and_then(|prepared| run(connection, prepared, spec, info, &scans, output)).map_err(|error| {
             // DuckDB may report an interrupt as any error of the operation that it interrupted.

@@ -11,6 +11,7 @@ use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{UInt32Type, UInt64Type};
 use bytes::Bytes;
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 use raftduck_model::{
     BodyDigest, Feature, KeyDigest, LogId, LogIndex, LogTime, PartitionId, ReplicaId, SchemaVersion, Split, Table,
     TableId,
@@ -19,7 +20,6 @@ use raftduck_model::{
 use crate::apply::aliases::Aliases;
 use crate::apply::keys::{KeyIndex, KeyRecord, KeyScope, unknown_intents};
 use crate::apply::{padding, write};
-use crate::fault::Fault;
 use crate::snapshot::manifest::{Manifest, older};
 use crate::store::state::Applied;
 
@@ -194,7 +194,7 @@ pub(crate) fn read_tables(connection: &Connection) -> Result<BTreeMap<TableId, T
         let sql = format!("SELECT definition FROM store.main.schemas WHERE part = {part} AND version = {version}");
         for batch in connection.prepare(&sql)?.stream_arrow([])? {
             for definition in batch?.column(0).as_string::<i32>().iter().flatten() {
-                let table: Table = serde_json::from_str(definition)
+                let table = Table::from_json(definition.as_bytes())
                     .map_err(|error| Fault::Storage(format!("partition {part} has a damaged schema: {error}")))?;
                 table.join(&mut tables);
             }
@@ -232,7 +232,7 @@ pub(crate) fn set_physical(connection: &Connection, id: TableId, definition: Opt
 }
 
 fn insert_schema(connection: &Connection, part: PartitionId, table: &Table) -> Result<(), Fault> {
-    let definition = serde_json::to_string(table).map_err(|error| Fault::Statement(error.to_string()))?;
+    let definition = table.to_json().map_err(|error| Fault::Statement(error.to_string()))?;
     let insert = "INSERT INTO store.main.schemas VALUES (?, ?, ?, ?)";
     connection.execute(insert, duckdb::params![part.0, table.id.0, table.version.0, definition])?;
     // A long definition is followed by padding rows, as `padding` explains. Older releases read these as a version that
@@ -342,7 +342,7 @@ mod tests {
     use raftduck_model::{Column, ColumnType, Distribution};
 
     use super::*;
-    use crate::store::instance::{self, InstanceLimits};
+    use raftduck_duckdb::instance::{self, InstanceLimits};
 
     #[test]
     fn definitions_without_padding_may_take_more_than_the_memory_limit() {

@@ -14,8 +14,8 @@ use arrow::array::{ArrayRef, AsArray, Int32Array, RecordBatch, StringArray};
 use arrow::datatypes::Int64Type;
 use arrow::ipc::reader::StreamReader;
 use parquet::arrow::ArrowWriter;
-use raftduck_engine::system_memory::kernel_bytes;
-use raftduck_engine::{
+use raftduck_duckdb::system_memory::kernel_bytes;
+use raftduck_duckdb::{
     IdleProcess, ParquetFile, ProcessAnswer, ProcessError, ProcessLimits, QueryError, QueryProcess, Scratch,
     SpillFolder, run_child,
 };
@@ -41,7 +41,7 @@ macro_rules! check {
 
 fn main() -> ExitCode {
     if std::env::args().nth(1).as_deref() == Some("query-process") {
-        return run_child();
+        return run_child(raftduck_engine::try_table);
     }
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {

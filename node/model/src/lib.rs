@@ -5,6 +5,7 @@
 pub mod access;
 pub mod calendar;
 pub mod catalog;
+mod catalog_json;
 pub mod codec;
 pub mod column;
 pub mod command;

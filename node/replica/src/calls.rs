@@ -4,7 +4,7 @@
 //! it calls.
 
 mod alter;
-mod append;
+pub(crate) mod append;
 mod applied;
 mod keys;
 mod leader;

@@ -242,7 +242,7 @@ async fn wait_for_meta(member: &Member, catalog_version: u64, epoch: Epoch, stor
     let asked = async {
         let mut updates = member.directory.client(store).ok()?.watch(WatchRequest::default()).await.ok()?.into_inner();
         let update = updates.message().await.ok()??;
-        serde_json::from_slice(&update.meta).ok()
+        Meta::from_json(&update.meta).ok()
     };
     if let Ok(Some(answered)) = timeout_at(deadline, asked).await {
         member.learn_meta(&answered);

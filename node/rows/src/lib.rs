@@ -10,4 +10,5 @@ pub mod draft;
 pub mod json;
 pub mod keys;
 pub mod primary_key;
+pub mod size;
 pub mod values;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::Args;
 use raftduck_control::{ControlConfig, Limits};
-use raftduck_engine::resources::{MIN_ENGINE_BYTES, Machine};
+use raftduck_duckdb::resources::{MIN_ENGINE_BYTES, Machine};
 use raftduck_engine::{Compaction, MAX_GATHER_BYTES};
 use raftduck_model::ByteSize;
 use raftduck_model::meta::LEVEL;

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use indicatif::{ProgressBar, ProgressStyle};
-use raftduck_engine::plain::PlainDuckDb;
-use raftduck_engine::resources::{Machine, engine_threads};
+use raftduck_duckdb::plain::PlainDuckDb;
+use raftduck_duckdb::resources::{Machine, engine_threads};
 use raftduck_terminal::TextTable;
 use raftduck_wire::client::{Client, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};

@@ -39,6 +39,19 @@ fn error_of(args: &[&str]) -> String {
     String::from_utf8(output.stderr).unwrap()
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_duckdb_library_of_another_version_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let [source, library] = ["other.c", "other.so"].map(|name| folder.path().join(name));
+    std::fs::write(&source, r#"const char *duckdb_library_version(void) { return "v9.9.9"; }"#).unwrap();
+    assert!(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status().unwrap().success());
+    let output = command(&["query-process"]).env("LD_PRELOAD", library).output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert!(error.contains("has loaded the library of DuckDB 9.9.9"), "{error}");
+    assert_eq!(output.status.code(), Some(1));
+}
+
 #[test]
 fn help_names_every_command_and_hides_the_internal_one() {
     let help = String::from_utf8(raftduck(&["--help"]).stdout).unwrap();

@@ -144,8 +144,8 @@ pub enum MetaAnswer {
 impl From<MetaResponse> for MetaAnswer {
     fn from(response: MetaResponse) -> Self {
         let outcome = match response.outcome {
-            Some(meta_response::Outcome::Reply(bytes)) => serde_json::from_slice(&bytes).map(Ok),
-            Some(meta_response::Outcome::Error(bytes)) => serde_json::from_slice(&bytes).map(Err),
+            Some(meta_response::Outcome::Reply(bytes)) => MetaReply::from_json(&bytes).map(Ok),
+            Some(meta_response::Outcome::Error(bytes)) => MetaError::from_json(&bytes).map(Err),
             Some(meta_response::Outcome::NotLeader(hint)) => return Self::NotLeader(hint.leader_store.parse().ok()),
             None => return Self::Unknown,
         };

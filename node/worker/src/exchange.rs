@@ -14,8 +14,8 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
-use raftduck_engine::resources::engine_threads;
-use raftduck_engine::{ProcessAnswer, ProcessError, ProcessLimits, ProcessPool, QueryProcess, SpillFolder};
+use raftduck_duckdb::resources::engine_threads;
+use raftduck_duckdb::{ProcessAnswer, ProcessError, ProcessLimits, ProcessPool, QueryProcess, SpillFolder};
 use raftduck_model::{Table, limits};
 use raftduck_rows::batch;
 use raftduck_wire::proto::store::query_error::{Code, Resource};
@@ -104,8 +104,7 @@ impl Exchanges {
         let mut unfinished = 0;
         // The process numbers the tables from 0 too.
         for ExchangedTable { table, senders } in &request.tables {
-            let table: Table =
-                serde_json::from_slice(table).map_err(|error| Status::invalid_argument(error.to_string()))?;
+            let table: Table = Table::from_json(table).map_err(|error| Status::invalid_argument(error.to_string()))?;
             process.table(&table).await.map_err(failed)?;
             unfinished += senders;
         }
@@ -192,7 +191,7 @@ impl Incoming {
 
 /// Sends the frames of an answer until nobody reads them.
 async fn answer(running: &mut ProcessAnswer, sender: &mpsc::Sender<QueryFrame>) -> Result<(), ProcessError> {
-    let (schema, build) = (batch::encode_schema(&running.schema), raftduck_engine::build().into());
+    let (schema, build) = (batch::encode_schema(&running.schema), raftduck_duckdb::build().into());
     let mut next = Frame::Start(QueryStart { schema, build, ..QueryStart::default() });
     let mut rows = 0;
     while sender.send(frame(next)).await.is_ok() {

@@ -12,7 +12,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raftduck_engine::{CreateError, Store};
+use raftduck_duckdb::CreateError;
+use raftduck_engine::Store;
 use raftduck_model::{LogIndex, Part, PartitionId, Table};
 use raftduck_replica::{InvalidRows, PartitionRows, QueryAnswer, RowStore, Statement, TableError};
 use raftduck_rows::{batch, values};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use raftduck_engine::{OpenError, SpillFolder, Store as Engine, StoreOptions, spill_limit};
+use raftduck_duckdb::{SpillFolder, spill_limit};
+use raftduck_engine::{OpenError, Store as Engine, StoreOptions};
 use raftduck_replica::{Config, Member, MemberParts, Membership, Tcp};
 use raftduck_wal::{OpenError as LogError, Options, RealDisk, Wal, abort_process};
 use raftduck_wire::http::Space;

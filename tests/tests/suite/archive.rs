@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use arrow::array::AsArray;
 use jiff::Timestamp;
 use raftduck_backup::{Backup, Error, Manifest, Target, expire, find, list};
-use raftduck_engine::plain::PlainDuckDb;
+use raftduck_duckdb::plain::PlainDuckDb;
 use raftduck_objects::Location;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use raftduck_tests::content::rows;

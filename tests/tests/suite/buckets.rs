@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use jiff::Timestamp;
 use raftduck_backup::{Backup, expire};
-use raftduck_engine::plain::PlainDuckDb;
+use raftduck_duckdb::plain::PlainDuckDb;
 use raftduck_objects::{Error, Location, Locations, Purpose};
 use raftduck_tests::cluster::{Cluster, ClusterConfig, TIMEOUT};
 use raftduck_tests::wait::until;

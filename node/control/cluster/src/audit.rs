@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use raftduck_request::caller::{Bearer, Peer};
@@ -139,11 +140,13 @@ impl AuditQueue {
     }
 
     /// Waits until the entries so far are durable. If that takes long, they are written later.
-    pub async fn flush(&self) {
-        let count = self.pending.lock().count;
-        if *self.written.borrow() < count {
-            self.urgent.notify_one();
-            let _ = timeout(PATIENCE, self.written.subscribe().wait_for(|written| *written >= count)).await;
-        }
+    pub fn flush(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let count = self.pending.lock().count;
+            if *self.written.borrow() < count {
+                self.urgent.notify_one();
+                let _ = timeout(PATIENCE, self.written.subscribe().wait_for(|written| *written >= count)).await;
+            }
+        })
     }
 }

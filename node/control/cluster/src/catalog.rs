@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use raftduck_model::{PartitionId, StoreId};
 use raftduck_wire::proto::store::{ReadIndexOutcome, ReadIndexRequest};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -120,41 +120,46 @@ pub async fn with_current_catalog<T, E: From<CatalogUnavailable>, F: Future<Outp
 ///
 /// # Errors
 /// If there is no such view before `deadline` or within five seconds, or if there is no cluster yet.
-pub async fn newest_view(control: &Control, deadline: Instant) -> Result<Arc<ClusterView>, CatalogUnavailable> {
-    let began = Instant::now();
-    let deadline = deadline.min(began + FRESH_TIMEOUT);
-    // A gateway that has just started will receive the view in a moment.
-    let mut view = control.watch();
-    let Ok(Ok(_)) = timeout_at(deadline, view.wait_for(|view| view.meta.bucket_count().is_some())).await else {
-        return Err(CatalogUnavailable::NoCluster);
-    };
-    let version = control.version_rounds.version(async {
-        loop {
-            let view = control.view();
-            for (store, groups) in by_leader(&view, &view.meta.all_partitions().map(|found| found.id).collect()) {
-                // Any partition's leader knows all acknowledged changes.
-                let first = groups.into_iter().take(1).collect();
-                if let Some(leader) = ask(control, store, first, 0).await.iter().find(|outcome| outcome.leader) {
-                    return leader.catalog_version.unwrap_or_default();
+pub fn newest_view(
+    control: &Control,
+    deadline: Instant,
+) -> BoxFuture<'_, Result<Arc<ClusterView>, CatalogUnavailable>> {
+    Box::pin(async move {
+        let began = Instant::now();
+        let deadline = deadline.min(began + FRESH_TIMEOUT);
+        // A gateway that has just started will receive the view in a moment.
+        let mut view = control.watch();
+        let Ok(Ok(_)) = timeout_at(deadline, view.wait_for(|view| view.meta.bucket_count().is_some())).await else {
+            return Err(CatalogUnavailable::NoCluster);
+        };
+        let version = control.version_rounds.version(async {
+            loop {
+                let view = control.view();
+                for (store, groups) in by_leader(&view, &view.meta.all_partitions().map(|found| found.id).collect()) {
+                    // Any partition's leader knows all acknowledged changes.
+                    let first = groups.into_iter().take(1).collect();
+                    if let Some(leader) = ask(control, store, first, 0).await.iter().find(|outcome| outcome.leader) {
+                        return leader.catalog_version.unwrap_or_default();
+                    }
                 }
+                sleep(PAUSE).await;
             }
-            sleep(PAUSE).await;
-        }
-    });
-    let version = timeout_at(deadline, version).await.map_err(|_| CatalogUnavailable::Late)?;
-    let heard = timeout_at(deadline, view.wait_for(|view| view.meta.catalog_version >= version));
-    let view = match heard.await {
-        Ok(Ok(view)) => view.clone(),
-        _ => return Err(CatalogUnavailable::Late),
-    };
-    control.freshness.confirm(began);
-    until_settled(control).await;
-    Ok(control.scope().map_or(view.clone(), |transaction| transaction.view_of(view)))
+        });
+        let version = timeout_at(deadline, version).await.map_err(|_| CatalogUnavailable::Late)?;
+        let heard = timeout_at(deadline, view.wait_for(|view| view.meta.catalog_version >= version));
+        let view = match heard.await {
+            Ok(Ok(view)) => view.clone(),
+            _ => return Err(CatalogUnavailable::Late),
+        };
+        control.freshness.confirm(began);
+        until_settled(control).await;
+        Ok(control.scope().map_or(view.clone(), |transaction| transaction.view_of(view)))
+    })
 }
 
 /// Makes sure that this gateway knows every change of rights that has returned.
 pub async fn confirm_rights(control: &Control) -> Result<(), CatalogUnavailable> {
-    if control.freshness.holds() { Ok(()) } else { Box::pin(newest_view(control, control.deadline())).await.map(drop) }
+    if control.freshness.holds() { Ok(()) } else { newest_view(control, control.deadline()).await.map(drop) }
 }
 
 /// Never returns.
@@ -208,26 +213,28 @@ async fn until_settled(control: &Control) {
 ///
 /// # Errors
 /// Returns the partitions that have no such leader at `deadline`.
-pub async fn settle(control: &Control, version: u64, deadline: Instant) -> Result<(), BTreeSet<PartitionId>> {
-    // The change may have created a partition, so this gateway waits for the new catalog first. This also saves its
-    // next request a retry.
-    let (mut view, soon) = (control.watch(), deadline.min(Instant::now() + ATTEMPT));
-    let _ = timeout_at(soon, view.wait_for(|view| view.meta.catalog_version >= version)).await;
-    let mut behind: BTreeSet<PartitionId> = control.view().meta.all_partitions().map(|found| found.id).collect();
-    while !behind.is_empty() {
-        let asked = by_leader(&control.view(), &behind).into_iter();
-        let answers = join_all(asked.map(|(store, groups)| ask(control, store, groups, version))).await;
-        for outcome in answers.into_iter().flatten() {
-            // An older release does not report its version, and does not give this guarantee.
-            if outcome.leader && outcome.catalog_version.is_none_or(|known| known >= version) {
-                behind.remove(&PartitionId(outcome.group));
+pub fn settle(control: &Control, version: u64, deadline: Instant) -> BoxFuture<'_, Result<(), BTreeSet<PartitionId>>> {
+    Box::pin(async move {
+        // The change may have created a partition, so this gateway waits for the new catalog first. This also saves its
+        // next request a retry.
+        let (mut view, soon) = (control.watch(), deadline.min(Instant::now() + ATTEMPT));
+        let _ = timeout_at(soon, view.wait_for(|view| view.meta.catalog_version >= version)).await;
+        let mut behind: BTreeSet<PartitionId> = control.view().meta.all_partitions().map(|found| found.id).collect();
+        while !behind.is_empty() {
+            let asked = by_leader(&control.view(), &behind).into_iter();
+            let answers = join_all(asked.map(|(store, groups)| ask(control, store, groups, version))).await;
+            for outcome in answers.into_iter().flatten() {
+                // An older release does not report its version, and does not give this guarantee.
+                if outcome.leader && outcome.catalog_version.is_none_or(|known| known >= version) {
+                    behind.remove(&PartitionId(outcome.group));
+                }
+            }
+            if !behind.is_empty() && timeout_at(deadline, sleep(PAUSE)).await.is_err() {
+                return Err(behind);
             }
         }
-        if !behind.is_empty() && timeout_at(deadline, sleep(PAUSE)).await.is_err() {
-            return Err(behind);
-        }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 /// Groups these partitions by the store that leads them, as far as it is known.

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
-use raftduck_engine::resources::query_processes;
-use raftduck_engine::{SpillFolder, is_in_memory, spill_limit};
+use raftduck_duckdb::resources::query_processes;
+use raftduck_duckdb::{SpillFolder, is_in_memory, spill_limit};
 use raftduck_model::access::Rights;
 use raftduck_objects::Locations;
 use raftduck_request::caller::AnswerMemory;

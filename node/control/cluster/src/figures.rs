@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use raftduck_model::StoreId;
 use raftduck_wire::proto::store::{FiguresRequest, FiguresResponse};
 use tokio::time::timeout;
@@ -13,12 +13,14 @@ use crate::control::Control;
 const PATIENCE: Duration = Duration::from_secs(1);
 
 impl Control {
-    pub async fn figures(&self) -> Vec<(StoreId, FiguresResponse)> {
-        let ask = |store| async move {
-            let answer = timeout(PATIENCE, self.stores.client(store)?.figures(FiguresRequest {})).await.ok()?;
-            Some((store, answer.ok()?.into_inner()))
-        };
-        let calls = join_all(self.view().connected().map(ask));
-        calls.await.into_iter().flatten().collect()
+    pub fn figures(&self) -> BoxFuture<'_, Vec<(StoreId, FiguresResponse)>> {
+        Box::pin(async move {
+            let ask = |store| async move {
+                let answer = timeout(PATIENCE, self.stores.client(store)?.figures(FiguresRequest {})).await.ok()?;
+                Some((store, answer.ok()?.into_inner()))
+            };
+            let calls = join_all(self.view().connected().map(ask));
+            calls.await.into_iter().flatten().collect()
+        })
     }
 }

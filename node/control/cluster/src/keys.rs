@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use raftduck_model::hash::{body_digest, key_digest};
 use raftduck_model::kv::{self, Change, Compare, SYSTEM_PREFIX, Transaction};
@@ -96,40 +97,42 @@ pub fn too_many_parts() -> Problem {
 
 /// Executes a transaction exactly once. If it is repeated under a client's key, this returns the result of the first
 /// time.
-pub async fn transact(
-    control: &Control,
+pub fn transact<'a>(
+    control: &'a Control,
     wanted: KeyTransaction,
-    key: Option<&str>,
+    key: Option<&'a str>,
     deadline: Instant,
-) -> Result<WrittenPart, Problem> {
-    wanted.check()?;
-    let has_lease = wanted.leases().next().is_some();
-    let (what, level) =
-        if has_lease { ("leases", Feature::Leases.level()) } else { ("keys", Feature::KeyValues.level()) };
-    require(control, what, level)?;
-    let Some(first) = wanted.places().pop_first().map(str::to_owned) else {
-        return Err(Problem::new(Code::BadRequest, "a transaction has conditions or changes"));
-    };
+) -> BoxFuture<'a, Result<WrittenPart, Problem>> {
+    Box::pin(async move {
+        wanted.check()?;
+        let has_lease = wanted.leases().next().is_some();
+        let (what, level) =
+            if has_lease { ("leases", Feature::Leases.level()) } else { ("keys", Feature::KeyValues.level()) };
+        require(control, what, level)?;
+        let Some(first) = wanted.places().pop_first().map(str::to_owned) else {
+            return Err(Problem::new(Code::BadRequest, "a transaction has conditions or changes"));
+        };
 
-    let KeyTransaction { compare, then, otherwise, derived_from } = wanted;
-    let mut transaction = Transaction { request: KeyDigest(0), body: BodyDigest(0), compare, then, otherwise };
-    if transaction.bytes() > limits::TRANSACTION_BYTES {
-        let detail = format!("a transaction's keys and values have up to {} bytes", limits::TRANSACTION_BYTES);
-        return Err(Problem::new(Code::TooLarge, detail));
-    }
-    transaction.body = match derived_from {
-        None => body_digest(&transaction.to_bytes()),
-        Some(stated) => {
-            let changes = Transaction { compare: Vec::new(), ..transaction.clone() }.to_bytes();
-            body_digest(&[&changes[..], &stated].concat())
+        let KeyTransaction { compare, then, otherwise, derived_from } = wanted;
+        let mut transaction = Transaction { request: KeyDigest(0), body: BodyDigest(0), compare, then, otherwise };
+        if transaction.bytes() > limits::TRANSACTION_BYTES {
+            let detail = format!("a transaction's keys and values have up to {} bytes", limits::TRANSACTION_BYTES);
+            return Err(Problem::new(Code::TooLarge, detail));
         }
-    };
-    // If the outcome is unknown, the client learns the generated key.
-    let name = key.map_or_else(|| format!("raftduck-{}", Uuid::new_v4().simple()), str::to_owned);
-    transaction.request = key_digest(TableId::OF_KEYS, &name);
-    let (router, first, transaction) = (&control.router, &first, &transaction);
-    let send = |map| async move { router.by(map).transact(map.of_name(first), transaction, deadline).await };
-    router.across_splits(deadline, send).await.map_err(|error| commit_unknown(error, name))
+        transaction.body = match derived_from {
+            None => body_digest(&transaction.to_bytes()),
+            Some(stated) => {
+                let changes = Transaction { compare: Vec::new(), ..transaction.clone() }.to_bytes();
+                body_digest(&[&changes[..], &stated].concat())
+            }
+        };
+        // If the outcome is unknown, the client learns the generated key.
+        let name = key.map_or_else(|| format!("raftduck-{}", Uuid::new_v4().simple()), str::to_owned);
+        transaction.request = key_digest(TableId::OF_KEYS, &name);
+        let (router, first, transaction) = (&control.router, &first, &transaction);
+        let send = |map| async move { router.by(map).transact(map.of_name(first), transaction, deadline).await };
+        router.across_splits(deadline, send).await.map_err(|error| commit_unknown(error, name))
+    })
 }
 
 /// The error of a transaction that is not known to be committed. It was sent under `key`.
@@ -163,44 +166,62 @@ pub struct KeyReader<'a> {
     pub deadline: Instant,
 }
 
-impl KeyReader<'_> {
+impl<'a> KeyReader<'a> {
     /// The key with its value, if it exists, and how outdated the answer may be.
     pub async fn get(self, key: &str) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
         self.get_beside(key, key.to_owned().into()).await
     }
 
     /// Like [`Self::get`], for a key in the partition of the key `other`. A queue's own keys are in that of its name.
-    pub async fn get_beside(
+    pub fn get_beside(
         self,
-        other: &str,
+        other: &'a str,
         key: Bytes,
-    ) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
-        self.control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
-        let stays = kv::is_gateway_state(&key);
-        let wanted = KeysRequest { prefix: key, exact: true, limit: 1, ..request(self.consistency) };
-        let read = |map: Partitioning| {
-            let (partition, splits) =
-                if stays { (kv::bucket_of(other, map.buckets), None) } else { (map.of_name(other), Some(map.splits)) };
-            self.read(vec![partition], KeysRequest { splits, ..wanted.clone() }, 1, limits::KV_VALUE_BYTES)
-        };
-        let found = self.control.router.across_splits(self.deadline, read).await?;
-        Ok((found.keys.into_iter().next(), found.staleness))
+    ) -> BoxFuture<'a, Result<(Option<KeyWithValue>, Option<Staleness>), Problem>> {
+        Box::pin(async move {
+            self.control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
+            let stays = kv::is_gateway_state(&key);
+            let wanted = KeysRequest { prefix: key, exact: true, limit: 1, ..request(self.consistency) };
+            let read = |map: Partitioning| {
+                let (partition, splits) = if stays {
+                    (kv::bucket_of(other, map.buckets), None)
+                } else {
+                    (map.of_name(other), Some(map.splits))
+                };
+                self.read(vec![partition], KeysRequest { splits, ..wanted.clone() }, 1, limits::KV_VALUE_BYTES)
+            };
+            let found = self.control.router.across_splits(self.deadline, read).await?;
+            Ok((found.keys.into_iter().next(), found.staleness))
+        })
     }
 
     /// The index up to which a replica has applied the partition's log. If the read is linearizable, that includes all
     /// entries that were committed before.
-    pub async fn applied_index(self, partition: PartitionId) -> Result<Option<u64>, Problem> {
-        let prefix = Bytes::from_static(&[SYSTEM_PREFIX]);
-        let wanted = KeysRequest { prefix, exact: true, limit: 1, ..request(self.consistency) };
-        let found = ask(self.control, partition, wanted, self.deadline, rpc::MESSAGE_BYTES).await?;
-        Ok(found.staleness.and_then(|staleness| staleness.applied))
+    pub fn applied_index(self, partition: PartitionId) -> BoxFuture<'a, Result<Option<u64>, Problem>> {
+        Box::pin(async move {
+            let prefix = Bytes::from_static(&[SYSTEM_PREFIX]);
+            let wanted = KeysRequest { prefix, exact: true, limit: 1, ..request(self.consistency) };
+            let found = ask(self.control, partition, wanted, self.deadline, rpc::MESSAGE_BYTES).await?;
+            Ok(found.staleness.and_then(|staleness| staleness.applied))
+        })
     }
 
     /// The first `limit` keys with this prefix that come after `after`, and whether there are more. Each partition is
     /// read at one moment, but different partitions at different moments.
-    pub async fn list(self, prefix: &str, after: &str, limit: u32, keys_only: bool) -> Result<KeysResponse, Problem> {
-        self.control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
-        self.control.router.across_splits(self.deadline, |map| self.list_by(map, prefix, after, limit, keys_only)).await
+    pub fn list(
+        self,
+        prefix: &'a str,
+        after: &'a str,
+        limit: u32,
+        keys_only: bool,
+    ) -> BoxFuture<'a, Result<KeysResponse, Problem>> {
+        Box::pin(async move {
+            self.control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
+            self.control
+                .router
+                .across_splits(self.deadline, |map| self.list_by(map, prefix, after, limit, keys_only))
+                .await
+        })
     }
 
     async fn list_by(
@@ -287,26 +308,28 @@ impl KeyReader<'_> {
 
     /// The next keys of one partition that have this prefix and come after `after`, and whether there are more.
     /// Internal keys are included only if the prefix is one of theirs.
-    pub async fn own(
+    pub fn own(
         self,
         partition: PartitionId,
         prefix: &'static [u8],
         after: Bytes,
-    ) -> Result<KeysResponse, Problem> {
-        self.page(partition, None, prefix, after).await
+    ) -> BoxFuture<'a, Result<KeysResponse, Problem>> {
+        Box::pin(async move { self.page(partition, None, prefix, after).await })
     }
 
     /// The same, but it fails if the partition has split since the map with so many `splits`.
-    pub async fn page(
+    pub fn page(
         self,
         partition: PartitionId,
         splits: Option<u32>,
         prefix: &'static [u8],
         after: Bytes,
-    ) -> Result<KeysResponse, Problem> {
-        let prefix = Bytes::from_static(prefix);
-        let wanted = KeysRequest { prefix, after, splits, limit: OWN_PAGE, ..request(self.consistency) };
-        ask(self.control, partition, wanted, self.deadline, rpc::MESSAGE_BYTES).await
+    ) -> BoxFuture<'a, Result<KeysResponse, Problem>> {
+        Box::pin(async move {
+            let prefix = Bytes::from_static(prefix);
+            let wanted = KeysRequest { prefix, after, splits, limit: OWN_PAGE, ..request(self.consistency) };
+            ask(self.control, partition, wanted, self.deadline, rpc::MESSAGE_BYTES).await
+        })
     }
 }
 

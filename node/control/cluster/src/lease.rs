@@ -93,6 +93,6 @@ impl<'a> Lease<'a> {
     async fn transact(&self, expected: Expected, then: Vec<Change>, deadline: Instant) -> Result<bool, AppendError> {
         let (key, compare) = (KeyDigest(rand::random()), vec![Compare { key: self.key.clone(), expected }]);
         let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
-        Ok(Box::pin(self.control.router.transact(self.partition, &transaction, deadline)).await?.held)
+        Ok(self.control.router.transact(self.partition, &transaction, deadline).await?.held)
     }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use jiff::Timestamp;
 use raftduck_model::Feature;
 use raftduck_model::access::{AUDIT, AuditLevel};
@@ -170,27 +170,29 @@ fn workers(control: &Control) -> Vec<rpc::Store> {
 }
 
 /// Sends the entries so far. While no worker is connected, they wait.
-pub async fn flush(control: &Control) {
-    let (_sending, mut workers) = (control.query_log.sending.lock().await, workers(control));
-    if workers.is_empty() {
-        return;
-    }
-    let Unsent { entries, lost, .. } = std::mem::take(&mut *control.query_log.unsent.lock());
-    if lost > 0 {
-        tracing::warn!(lost, "entries of the query log are lost: no worker took them in time");
-    }
-    let entries = Vec::from(entries);
-    workers.shuffle(&mut rand::rng());
-    let send = |entries: Bytes| {
-        workers.iter().take(COPIES).cloned().map(move |mut worker| {
-            let batch = QueryLogBatch { entries: entries.clone() };
-            async move { timeout(PATIENCE, worker.append_query_log(batch)).await.is_ok_and(|sent| sent.is_ok()) }
-        })
-    };
-    let calls: Vec<_> = batches(&entries).filter_map(encode).flat_map(send).collect();
-    if join_all(calls).await.contains(&false) {
-        tracing::debug!("a worker did not take its copy of the query log");
-    }
+pub fn flush(control: &Control) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let (_sending, mut workers) = (control.query_log.sending.lock().await, workers(control));
+        if workers.is_empty() {
+            return;
+        }
+        let Unsent { entries, lost, .. } = std::mem::take(&mut *control.query_log.unsent.lock());
+        if lost > 0 {
+            tracing::warn!(lost, "entries of the query log are lost: no worker took them in time");
+        }
+        let entries = Vec::from(entries);
+        workers.shuffle(&mut rand::rng());
+        let send = |entries: Bytes| {
+            workers.iter().take(COPIES).cloned().map(move |mut worker| {
+                let batch = QueryLogBatch { entries: entries.clone() };
+                async move { timeout(PATIENCE, worker.append_query_log(batch)).await.is_ok_and(|sent| sent.is_ok()) }
+            })
+        };
+        let calls: Vec<_> = batches(&entries).filter_map(encode).flat_map(send).collect();
+        if join_all(calls).await.contains(&false) {
+            tracing::debug!("a worker did not take its copy of the query log");
+        }
+    })
 }
 
 fn batches(mut entries: &[Entry]) -> impl Iterator<Item = &[Entry]> {

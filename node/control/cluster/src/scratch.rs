@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raftduck_engine::resources::Machine;
-use raftduck_engine::{FairQueue, Scratch, program};
+use raftduck_duckdb::resources::Machine;
+use raftduck_duckdb::{FairQueue, Scratch, program};
 use raftduck_request::caller::Caller;
 use raftduck_request::problem::Problem;
 use tokio::time::{Instant, timeout_at};
 
-pub use raftduck_engine::ScratchError;
+pub use raftduck_duckdb::ScratchError;
 
 /// Callers wait in turn for a free process.
 pub struct ScratchPool {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use raftduck_model::PartitionId;
 use raftduck_model::kv::Change;
@@ -86,23 +87,25 @@ pub struct Board {
 }
 
 impl Board {
-    pub async fn read(control: &Control) -> Result<Self, Problem> {
-        let reader = KeyReader { control, consistency: Consistency::Linearizable, deadline: control.deadline() };
-        let (mut board, mut after) = (Self::default(), Some(Bytes::new()));
-        while let Some(from) = after {
-            let page = reader.own(PARTITION, PREFIX, from).await?;
-            after = page.keys.last().filter(|_| page.more).map(|last| last.key.clone());
-            for found in page.keys {
-                let Some([kind, name @ ..]) = found.key.strip_prefix(PREFIX) else { continue };
-                match (*kind, serde_json::from_slice::<TaskId>(name).ok()) {
-                    (GATEWAY, _) => board.gateways += 1,
-                    (LEASE, id) => board.leased.extend(id),
-                    (STATUS, id) => board.statuses.extend(id.zip(serde_json::from_slice(&found.value).ok())),
-                    _ => {}
+    pub fn read(control: &Control) -> BoxFuture<'_, Result<Self, Problem>> {
+        Box::pin(async move {
+            let reader = KeyReader { control, consistency: Consistency::Linearizable, deadline: control.deadline() };
+            let (mut board, mut after) = (Self::default(), Some(Bytes::new()));
+            while let Some(from) = after {
+                let page = reader.own(PARTITION, PREFIX, from).await?;
+                after = page.keys.last().filter(|_| page.more).map(|last| last.key.clone());
+                for found in page.keys {
+                    let Some([kind, name @ ..]) = found.key.strip_prefix(PREFIX) else { continue };
+                    match (*kind, serde_json::from_slice::<TaskId>(name).ok()) {
+                        (GATEWAY, _) => board.gateways += 1,
+                        (LEASE, id) => board.leased.extend(id),
+                        (STATUS, id) => board.statuses.extend(id.zip(serde_json::from_slice(&found.value).ok())),
+                        _ => {}
+                    }
                 }
             }
-        }
-        Ok(board)
+            Ok(board)
+        })
     }
 
     /// The sum of each source's tasks.

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_model::ledger::{KeyedRequest, Owner, TxnId};
 use raftduck_model::meta::Meta;
@@ -163,13 +164,15 @@ impl Transaction {
     }
 
     /// Tells its home that it is alive.
-    pub async fn renew(&self, deadline: Instant) -> Result<(), WriteError> {
-        let coordinator = self.coordinator.get().ok_or_else(|| self.abort())?;
-        match self.keeper(coordinator.clone()).renew(None, deadline).await {
-            Ok(Verdict::Done) => Ok(()),
-            Ok(_) => Err(self.abort()),
-            Err(error) => Err(WriteError::Unwritten(error.nothing_written())),
-        }
+    pub fn renew(&self, deadline: Instant) -> BoxFuture<'_, Result<(), WriteError>> {
+        Box::pin(async move {
+            let coordinator = self.coordinator.get().ok_or_else(|| self.abort())?;
+            match self.keeper(coordinator.clone()).renew(None, deadline).await {
+                Ok(Verdict::Done) => Ok(()),
+                Ok(_) => Err(self.abort()),
+                Err(error) => Err(WriteError::Unwritten(error.nothing_written())),
+            }
+        })
     }
 
     /// Makes sure that its home has a record of it, by which others can tell that it is open.
@@ -183,13 +186,15 @@ impl Transaction {
     }
 
     /// The snapshot that all of its statements read at REPEATABLE READ. The first call takes it.
-    pub async fn snapshot(&self, deadline: Instant) -> Result<Stamp, WriteError> {
-        let take = || async {
-            let catalog = catalog::newest_view(&self.control, deadline).await?.meta.clone();
-            let newest = self.control.router.newest_commit(deadline).await;
-            newest.map(|stamp| (stamp, catalog)).map_err(|error| WriteError::Unwritten(error.nothing_written()))
-        };
-        self.snapshot.get_or_try_init(take).await.map(|(stamp, _)| *stamp)
+    pub fn snapshot(&self, deadline: Instant) -> BoxFuture<'_, Result<Stamp, WriteError>> {
+        Box::pin(async move {
+            let take = || async {
+                let catalog = catalog::newest_view(&self.control, deadline).await?.meta.clone();
+                let newest = self.control.router.newest_commit(deadline).await;
+                newest.map(|stamp| (stamp, catalog)).map_err(|error| WriteError::Unwritten(error.nothing_written()))
+            };
+            self.snapshot.get_or_try_init(take).await.map(|(stamp, _)| *stamp)
+        })
     }
 
     /// None before [`Self::snapshot`].
@@ -220,21 +225,23 @@ impl Transaction {
     }
 
     /// If this fails, it can be called again.
-    pub async fn undo_failed(&self, deadline: Instant) -> Result<(), WriteError> {
-        let _turn = self.undoing.lock().await;
-        let since = *self.failed_since.lock();
-        let Some((savepoint, coordinator)) = since.zip(self.coordinator.get()) else {
-            *self.failed_since.lock() = None;
-            return Ok(());
-        };
-        self.bound.lock().clear();
-        self.control
-            .router
-            .across_splits(deadline, |map| self.undo_rows(coordinator, savepoint, map, deadline))
-            .await?;
-        Box::pin(self.roll_back_draft(savepoint.step, deadline)).await?;
-        self.failed_since.lock().take_if(|since| *since == savepoint);
-        Ok(())
+    pub fn undo_failed(&self, deadline: Instant) -> BoxFuture<'_, Result<(), WriteError>> {
+        Box::pin(async move {
+            let _turn = self.undoing.lock().await;
+            let since = *self.failed_since.lock();
+            let Some((savepoint, coordinator)) = since.zip(self.coordinator.get()) else {
+                *self.failed_since.lock() = None;
+                return Ok(());
+            };
+            self.bound.lock().clear();
+            self.control
+                .router
+                .across_splits(deadline, |map| self.undo_rows(coordinator, savepoint, map, deadline))
+                .await?;
+            Box::pin(self.roll_back_draft(savepoint.step, deadline)).await?;
+            self.failed_since.lock().take_if(|since| *since == savepoint);
+            Ok(())
+        })
     }
 
     async fn undo_rows(
@@ -263,9 +270,11 @@ impl Transaction {
         Ok(())
     }
 
-    pub async fn roll_back_to(&self, savepoint: Savepoint, deadline: Instant) -> Result<(), WriteError> {
-        self.fail_since(savepoint);
-        self.undo_failed(deadline).await
+    pub fn roll_back_to(&self, savepoint: Savepoint, deadline: Instant) -> BoxFuture<'_, Result<(), WriteError>> {
+        Box::pin(async move {
+            self.fail_since(savepoint);
+            self.undo_failed(deadline).await
+        })
     }
 
     /// Ends it unless it has committed, or may have. Its writes are undone in the background.
@@ -279,21 +288,23 @@ impl Transaction {
     }
 
     /// Commits one that is [`Self::named`]. Returns whether its home has confirmed that.
-    pub async fn commit_named(&self, deadline: Instant) -> Result<bool, WriteError> {
-        let Some(key) = self.id().map(CommitKey::of_transaction) else { return self.check_alive().map(|()| true) };
-        match self.commit(key, 0, deadline).await? {
-            Commit::Done => Ok(true),
-            Commit::Unknown => Ok(false),
-            Commit::Duplicate => match self.control.router.committed(key.home, key.key, deadline).await {
-                Ok(Some(found)) if found.body != key.body => Err(WriteError::Aborted),
-                found => Ok(matches!(found, Ok(Some(_)))),
-            },
-        }
+    pub fn commit_named(&self, deadline: Instant) -> BoxFuture<'_, Result<bool, WriteError>> {
+        Box::pin(async move {
+            let Some(key) = self.id().map(CommitKey::of_transaction) else { return self.check_alive().map(|()| true) };
+            match self.commit(key, 0, deadline).await? {
+                Commit::Done => Ok(true),
+                Commit::Unknown => Ok(false),
+                Commit::Duplicate => match self.control.router.committed(key.home, key.key, deadline).await {
+                    Ok(Some(found)) if found.body != key.body => Err(WriteError::Aborted),
+                    found => Ok(matches!(found, Ok(Some(_)))),
+                },
+            }
+        })
     }
 
     /// Commits under a key, with the number of rows that a retry reports. After an error, it is rolled back.
-    pub async fn commit(&self, key: CommitKey, rows: u64, deadline: Instant) -> Result<Commit, WriteError> {
-        self.commit_requests(key.home, vec![key.for_rows(rows)], deadline).await
+    pub fn commit(&self, key: CommitKey, rows: u64, deadline: Instant) -> BoxFuture<'_, Result<Commit, WriteError>> {
+        Box::pin(async move { self.commit_requests(key.home, vec![key.for_rows(rows)], deadline).await })
     }
 
     async fn commit_requests(

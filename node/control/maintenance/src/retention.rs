@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
+use raftduck_legacy::WritePath;
 use raftduck_model::TableId;
 use raftduck_model::catalog::Expired;
 use raftduck_model::table_options::Retention;
@@ -16,7 +18,6 @@ use raftduck_query::{Execution, StatementRequest, Statements};
 use raftduck_request::caller::Bodies;
 use raftduck_request::problem::Problem;
 use raftduck_sql::materialized::expired;
-use raftduck_write::dml::change::delete_where;
 use tokio::time::{Instant, sleep};
 
 use crate::views::expire_with_history;
@@ -27,27 +28,33 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Never returns.
-pub async fn enforce_retention(control: &Control, statements: &Statements, bodies: &Bodies) {
-    // The next search of each table. A changed retention is due at once.
-    let mut due: BTreeMap<(TableId, Duration), Instant> = BTreeMap::new();
-    loop {
-        sleep(MIN_INTERVAL).await;
-        let meta = control.view().meta.clone();
-        let tables = meta.tables.values().filter_map(|table| Some((table.id, table.retention()?.age)));
-        due = tables.map(|table| (table, due.get(&table).copied().unwrap_or_else(Instant::now))).collect();
-        for (&(table, age), next) in &mut due {
-            if *next > Instant::now() || !control.view().reaches_all_leaders() {
-                continue;
-            }
-            match Box::pin(expire(control, statements, bodies, table)).await {
-                Ok(rows) => tracing::debug!(%table, rows, "expired rows were deleted"),
-                Err(problem) => {
-                    tracing::warn!(%table, error = problem.body().detail, "expired rows are left for later")
+pub fn enforce_retention<'a>(
+    control: &'a Control,
+    statements: &'a Statements,
+    bodies: &'a Bodies,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        // The next search of each table. A changed retention is due at once.
+        let mut due: BTreeMap<(TableId, Duration), Instant> = BTreeMap::new();
+        loop {
+            sleep(MIN_INTERVAL).await;
+            let meta = control.view().meta.clone();
+            let tables = meta.tables.values().filter_map(|table| Some((table.id, table.retention()?.age)));
+            due = tables.map(|table| (table, due.get(&table).copied().unwrap_or_else(Instant::now))).collect();
+            for (&(table, age), next) in &mut due {
+                if *next > Instant::now() || !control.view().reaches_all_leaders() {
+                    continue;
                 }
+                match Box::pin(expire(control, statements, bodies, table)).await {
+                    Ok(rows) => tracing::debug!(%table, rows, "expired rows were deleted"),
+                    Err(problem) => {
+                        tracing::warn!(%table, error = problem.body().detail, "expired rows are left for later")
+                    }
+                }
+                *next = Instant::now() + (age / SEARCHES).min(MAX_INTERVAL).mul_f64(rand::random_range(0.5..1.0));
             }
-            *next = Instant::now() + (age / SEARCHES).min(MAX_INTERVAL).mul_f64(rand::random_range(0.5..1.0));
         }
-    }
+    })
 }
 
 /// Deletes by the newest catalog and the table's id, since the retention may have become longer, and another table may
@@ -71,6 +78,6 @@ async fn expire(control: &Control, statements: &Statements, bodies: &Bodies, id:
     Ok(if has_history {
         expire_with_history(work, &view.meta, table, rows).await?
     } else {
-        delete_where(work, &view, table, &expired(&rows)).await?
+        WritePath::of(work.control).delete_where(work, &view, table, &expired(&rows)).await?
     })
 }

@@ -40,21 +40,25 @@ pub fn warn_of_broken_views(work: Execution<'_>, before: &Meta) {
 }
 
 /// REFRESH MATERIALIZED VIEW.
-pub async fn refresh(work: Execution<'_>, name: &ObjectName) -> Result<DdlAnswer, StatementError> {
-    let meta = work.control.view().meta.clone();
-    let name = meta.resolve(ObjectKind::View, name, &work.search_path());
-    work.asked.call.authorize_change(&meta, ObjectKind::View, &name, Privileges::MAINTAIN)?;
-    let Some(view) = meta.materialized_views().find(|view| view.object.name == name) else {
-        return Err(match meta.occupant(ObjectKind::View, &name) {
-            Some(kind) => StatementError::statement(format!("{:?} is a {kind}, not a materialized view", name.name)),
-            None => StatementError::statement(format!("there is no materialized view {:?}", name.to_string())),
-        });
-    };
-    // It stores only what is committed, so a transaction that has changed anything refreshes it at its end.
-    if work.asked.call.transaction.as_ref().is_none_or(|transaction| transaction.id().is_none()) {
-        refresh::now(Execution { control: &work.control.outside(), ..work }, view.key()).await?;
-    }
-    ddl::apply(work, Vec::new(), "REFRESH MATERIALIZED VIEW").await
+pub fn refresh<'a>(work: Execution<'a>, name: &'a ObjectName) -> BoxFuture<'a, Result<DdlAnswer, StatementError>> {
+    Box::pin(async move {
+        let meta = work.control.view().meta.clone();
+        let name = meta.resolve(ObjectKind::View, name, &work.search_path());
+        work.asked.call.authorize_change(&meta, ObjectKind::View, &name, Privileges::MAINTAIN)?;
+        let Some(view) = meta.materialized_views().find(|view| view.object.name == name) else {
+            return Err(match meta.occupant(ObjectKind::View, &name) {
+                Some(kind) => {
+                    StatementError::statement(format!("{:?} is a {kind}, not a materialized view", name.name))
+                }
+                None => StatementError::statement(format!("there is no materialized view {:?}", name.to_string())),
+            });
+        };
+        // It stores only what is committed, so a transaction that has changed anything refreshes it at its end.
+        if work.asked.call.transaction.as_ref().is_none_or(|transaction| transaction.id().is_none()) {
+            refresh::now(Execution { control: &work.control.outside(), ..work }, view.key()).await?;
+        }
+        ddl::apply(work, Vec::new(), "REFRESH MATERIALIZED VIEW").await
+    })
 }
 
 /// Refreshes the view with this key, unless it was dropped.

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use raftduck_cluster::control::Control;
-use raftduck_engine::{Scratch, cast_sql};
+use raftduck_duckdb::{Scratch, cast_sql};
 use raftduck_formats::render;
 use raftduck_model::{Column, Table};
 use raftduck_request::caller::Caller;
@@ -31,26 +32,28 @@ impl Statements {
     ///
     /// # Errors
     /// If no DuckDB process is free before `deadline`, or if it cannot evaluate them.
-    pub async fn with_defaults(
-        &self,
-        control: &Control,
+    pub fn with_defaults<'a>(
+        &'a self,
+        control: &'a Control,
         deadline: Instant,
-        table: &Arc<Table>,
-    ) -> Result<Arc<Table>, Problem> {
-        if table.columns.iter().all(raftduck_formats::reads_default) {
-            return Ok(table.clone());
-        }
-        // Another table may have had the name before.
-        let known = self.defaults.get(&table.name, ANY_CATALOG).filter(|known| known.defined == *table);
-        if let Some(known) = known {
-            return Ok(known.evaluated.clone());
-        }
-        let definition = table.as_ref().clone();
-        let write = move |scratch: &Scratch| write_defaults(scratch, definition);
-        let evaluated = Arc::new(control.scratch.run(Caller::Anonymous, deadline, write).await??);
-        let entry = EvaluatedTable { defined: table.clone(), evaluated: evaluated.clone() };
-        self.defaults.put(&table.name, ANY_CATALOG, Arc::new(entry));
-        Ok(evaluated)
+        table: &'a Arc<Table>,
+    ) -> BoxFuture<'a, Result<Arc<Table>, Problem>> {
+        Box::pin(async move {
+            if table.columns.iter().all(raftduck_formats::reads_default) {
+                return Ok(table.clone());
+            }
+            // Another table may have had the name before.
+            let known = self.defaults.get(&table.name, ANY_CATALOG).filter(|known| known.defined == *table);
+            if let Some(known) = known {
+                return Ok(known.evaluated.clone());
+            }
+            let definition = table.as_ref().clone();
+            let write = move |scratch: &Scratch| write_defaults(scratch, definition);
+            let evaluated = Arc::new(control.scratch.run(Caller::Anonymous, deadline, write).await??);
+            let entry = EvaluatedTable { defined: table.clone(), evaluated: evaluated.clone() };
+            self.defaults.put(&table.name, ANY_CATALOG, Arc::new(entry));
+            Ok(evaluated)
+        })
     }
 }
 

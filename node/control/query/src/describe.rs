@@ -21,7 +21,7 @@ impl Execution<'_> {
 
     /// The names and types of a query's columns.
     async fn columns_of(self, text: &str) -> Result<Option<Vec<(String, String)>>, StatementError> {
-        let expanded = Box::pin(self.expand_pivots(text)).await?;
+        let expanded = self.expand_pivots(text).await?;
         let text = expanded.text().unwrap_or(text);
         let catalog = self.view_for(text).meta.clone();
         let query = self.prepare(text, &catalog).await?;

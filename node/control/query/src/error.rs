@@ -6,7 +6,7 @@ use raftduck_cluster::catalog::{CatalogStaleness, CatalogUnavailable, ChangeErro
 use raftduck_cluster::route::SplitError;
 use raftduck_cluster::scratch::NoFreeProcess;
 use raftduck_cluster::write_error::WriteError;
-use raftduck_engine::{CreateError, Fault, ParseError, ProcessError, QueryError, ScratchError};
+use raftduck_duckdb::{CreateError, Fault, ParseError, ProcessError, QueryError, ScratchError};
 use raftduck_model::PartitionId;
 use raftduck_model::access::AccessError;
 use raftduck_model::meta::MetaError;

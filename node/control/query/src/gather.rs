@@ -7,6 +7,7 @@ use arrow::array::{AsArray, RecordBatch};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, UInt64Type};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use raftduck_cluster::view::ClusterView;
 use raftduck_formats::ReserveError;
 use raftduck_request::answer::{Answer, ResultError, ResultItem, ResultStream};
@@ -55,8 +56,12 @@ pub async fn gather(
 }
 
 /// Begins a query whose rows are too many to gather, and are read by [`next_rows`].
-pub async fn open(work: Execution<'_>, view: Arc<ClusterView>, sql: &str) -> Result<ResultStream, StatementError> {
-    Ok(open_answer(work, view, sql).await?.pieces)
+pub fn open<'a>(
+    work: Execution<'a>,
+    view: Arc<ClusterView>,
+    sql: &'a str,
+) -> BoxFuture<'a, Result<ResultStream, StatementError>> {
+    Box::pin(async move { Ok(open_answer(work, view, sql).await?.pieces) })
 }
 
 /// Like [`open`], with the result's schema.

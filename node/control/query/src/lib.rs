@@ -12,8 +12,8 @@ use std::sync::{Arc, OnceLock};
 
 use raftduck_cluster::control::Control;
 use raftduck_cluster::scratch::NoFreeProcess;
-use raftduck_engine::resources::MAX_QUERY_PROCESSES;
-use raftduck_engine::{FairQueue, ProcessPool, Scratch};
+use raftduck_duckdb::resources::MAX_QUERY_PROCESSES;
+use raftduck_duckdb::{FairQueue, ProcessPool, Scratch};
 use raftduck_request::answer::Answer;
 use raftduck_request::caller::{Auth, CallerLimits, Role};
 use raftduck_sql::ParsedStatement;

@@ -30,17 +30,28 @@ impl<'a> Execution<'a> {
     }
 
     /// Fails unless all rows pass all tests.
-    pub async fn check_rows(self, table: &Table, rows: &RecordBatch, tests: &[RowTest]) -> Result<(), StatementError> {
-        let view = self.control.view();
-        let Some(name) = self.restricted_name(&view, table, tests).filter(|_| rows.num_rows() > 0) else {
-            return Ok(());
-        };
-        let given = Table { id: GIVEN_ROWS, ..local_table(&table.columns) };
-        let target =
-            Target { table: name.clone(), stand_in: given.qualified_name(), tests: tests.to_vec(), flags: Vec::new() };
-        let passed = self.count_passing(with_named_tables(&view, &name.sql()), given, target, rows.clone()).await?;
-        let which = if tests.iter().any(|test| matches!(test, RowTest::Check(_))) { "new" } else { "stored" };
-        Ok(AccessError::unless(passed == rows.num_rows(), || violation(&name, which))?)
+    pub fn check_rows(
+        self,
+        table: &'a Table,
+        rows: &'a RecordBatch,
+        tests: &'a [RowTest],
+    ) -> BoxFuture<'a, Result<(), StatementError>> {
+        Box::pin(async move {
+            let view = self.control.view();
+            let Some(name) = self.restricted_name(&view, table, tests).filter(|_| rows.num_rows() > 0) else {
+                return Ok(());
+            };
+            let given = Table { id: GIVEN_ROWS, ..local_table(&table.columns) };
+            let target = Target {
+                table: name.clone(),
+                stand_in: given.qualified_name(),
+                tests: tests.to_vec(),
+                flags: Vec::new(),
+            };
+            let passed = self.count_passing(with_named_tables(&view, &name.sql()), given, target, rows.clone()).await?;
+            let which = if tests.iter().any(|test| matches!(test, RowTest::Check(_))) { "new" } else { "stored" };
+            Ok(AccessError::unless(passed == rows.num_rows(), || violation(&name, which))?)
+        })
     }
 
     fn count_passing(

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog::definitions::ScratchDialect;
-use raftduck_engine::Scratch;
+use raftduck_duckdb::Scratch;
 use raftduck_model::catalog::{NamePattern, QualifiedName, SearchPath};
 use raftduck_model::meta::Meta;
 use raftduck_model::{Feature, ObjectId, Table, TableId};
@@ -159,7 +160,7 @@ impl MemorySize for PlanCheck {
     }
 }
 
-impl Execution<'_> {
+impl<'a> Execution<'a> {
     pub(crate) fn names(self) -> Names {
         if self.asked.is_generated { Names::Generated } else { Names::Written(self.search_path()) }
     }
@@ -169,40 +170,42 @@ impl Execution<'_> {
         self.parse_as(text, catalog, self.names()).await
     }
 
-    pub async fn parse_as(
+    pub fn parse_as(
         self,
-        text: &str,
-        catalog: &Arc<Meta>,
+        text: &'a str,
+        catalog: &'a Arc<Meta>,
         mut names: Names,
-    ) -> Result<Arc<Parsed>, StatementError> {
-        // Sessions without temporary objects share their entries in the cache.
-        if let Names::Written(path) | Names::Covered(path, _) = &mut names {
-            path.temporary.take_if(|schema| !catalog.has_schema(schema));
-            // The tables that a statement has added to its own copy of the catalog need no right.
-            let own = catalog.tables.range(TableId::FIRST_STAND_IN..);
-            let own = own.map(|(_, table)| NamePattern { name: table.qualified_name(), is_prefix: false });
-            path.visible = path.visible.take().map(|visible| visible.iter().cloned().chain(own).collect());
-        }
-        let (version, key) = (catalog.catalog_version, format!("{names:?} {}", without_comments(text)));
-        if let Some(parsed) = self.statements.parsed.get(&key, version) {
-            return Ok(self.noted(parsed));
-        }
-        let (sql, catalog, objects) = (text.to_owned(), catalog.clone(), self.asked.call.objects.clone());
-        let parse = move |scratch: &Scratch| {
-            let parsed = parse(scratch, &sql, &catalog, &names);
-            if let (Err(StatementError::Forbidden(_)), Names::Written(path)) = (&parsed, names) {
-                // The audit log names all that it would have read.
-                let names = Names::Written(SearchPath { visible: None, rights: Arc::default(), ..path });
-                parse(scratch, &sql, &catalog, &names)
-                    .iter()
-                    .flat_map(Parsed::relations)
-                    .for_each(|name| objects.add(name));
+    ) -> BoxFuture<'a, Result<Arc<Parsed>, StatementError>> {
+        Box::pin(async move {
+            // Sessions without temporary objects share their entries in the cache.
+            if let Names::Written(path) | Names::Covered(path, _) = &mut names {
+                path.temporary.take_if(|schema| !catalog.has_schema(schema));
+                // The tables that a statement has added to its own copy of the catalog need no right.
+                let own = catalog.tables.range(TableId::FIRST_STAND_IN..);
+                let own = own.map(|(_, table)| NamePattern { name: table.qualified_name(), is_prefix: false });
+                path.visible = path.visible.take().map(|visible| visible.iter().cloned().chain(own).collect());
             }
-            parsed
-        };
-        let parsed = Arc::new(self.within_bounds(shape(text), version, parse).await?);
-        self.statements.parsed.put(&key, version, parsed.clone());
-        Ok(self.noted(parsed))
+            let (version, key) = (catalog.catalog_version, format!("{names:?} {}", without_comments(text)));
+            if let Some(parsed) = self.statements.parsed.get(&key, version) {
+                return Ok(self.noted(parsed));
+            }
+            let (sql, catalog, objects) = (text.to_owned(), catalog.clone(), self.asked.call.objects.clone());
+            let parse = move |scratch: &Scratch| {
+                let parsed = parse(scratch, &sql, &catalog, &names);
+                if let (Err(StatementError::Forbidden(_)), Names::Written(path)) = (&parsed, names) {
+                    // The audit log names all that it would have read.
+                    let names = Names::Written(SearchPath { visible: None, rights: Arc::default(), ..path });
+                    parse(scratch, &sql, &catalog, &names)
+                        .iter()
+                        .flat_map(Parsed::relations)
+                        .for_each(|name| objects.add(name));
+                }
+                parsed
+            };
+            let parsed = Arc::new(self.within_bounds(shape(text), version, parse).await?);
+            self.statements.parsed.put(&key, version, parsed.clone());
+            Ok(self.noted(parsed))
+        })
     }
 
     fn noted(self, parsed: Arc<Parsed>) -> Arc<Parsed> {
@@ -216,19 +219,26 @@ impl Execution<'_> {
         self.prepare_as(text, catalog, self.names()).await
     }
 
-    pub async fn prepare_as(self, text: &str, catalog: &Arc<Meta>, names: Names) -> Result<Query, StatementError> {
-        let parsed = self.parse_as(text, catalog, names).await?;
-        let catalog = flat_catalog(catalog, &parsed.resolution).map_or_else(|| catalog.clone(), Arc::new);
-        let prepared = async {
-            if !parsed.has_sound_views.load(Ordering::Relaxed) {
-                let planned = Box::pin(self.plan_lateral_views(&parsed, &catalog)).await;
-                planned.map_err(|error| error.map_offset(|_| None))?;
-            }
-            self.prepare_parsed(text, &parsed, &catalog).await
-        };
-        // Through a view, DuckDB could suggest the columns of a table that a limited token may not see.
-        let is_limited = || self.search_path().visible.is_some();
-        prepared.await.map_err(|error| if is_limited() { error.without_suggestions() } else { error })
+    pub fn prepare_as(
+        self,
+        text: &'a str,
+        catalog: &'a Arc<Meta>,
+        names: Names,
+    ) -> BoxFuture<'a, Result<Query, StatementError>> {
+        Box::pin(async move {
+            let parsed = self.parse_as(text, catalog, names).await?;
+            let catalog = flat_catalog(catalog, &parsed.resolution).map_or_else(|| catalog.clone(), Arc::new);
+            let prepared = async {
+                if !parsed.has_sound_views.load(Ordering::Relaxed) {
+                    let planned = Box::pin(self.plan_lateral_views(&parsed, &catalog)).await;
+                    planned.map_err(|error| error.map_offset(|_| None))?;
+                }
+                self.prepare_parsed(text, &parsed, &catalog).await
+            };
+            // Through a view, DuckDB could suggest the columns of a table that a limited token may not see.
+            let is_limited = || self.search_path().visible.is_some();
+            prepared.await.map_err(|error| if is_limited() { error.without_suggestions() } else { error })
+        })
     }
 
     async fn plan_lateral_views(self, parsed: &Parsed, catalog: &Arc<Meta>) -> Result<(), StatementError> {
@@ -288,8 +298,10 @@ impl Execution<'_> {
     }
 
     /// The names and types of the query's columns; none if DuckDB refuses the query.
-    pub async fn result_columns(self, query: Query) -> Result<Option<Vec<(String, String)>>, StatementError> {
-        Ok(self.scratch(move |scratch| scratch.result_columns(&query.sql, &query.tables())).await??)
+    pub fn result_columns(self, query: Query) -> BoxFuture<'a, Result<Option<Vec<(String, String)>>, StatementError>> {
+        Box::pin(
+            async move { Ok(self.scratch(move |scratch| scratch.result_columns(&query.sql, &query.tables())).await??) },
+        )
     }
 
     /// Plans a query in a process without data, because planning may end the process. This is done once for all queries

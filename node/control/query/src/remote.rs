@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use raftduck_engine::Profile;
+use raftduck_duckdb::Profile;
 use raftduck_model::{PartitionId, Stamp, StoreId, Table, TableId};
 use raftduck_request::answer::{ResultError, ResultItem, ResultStream};
 use raftduck_request::meter::{Meter, StoreAnswer};
@@ -144,17 +145,19 @@ pub(crate) enum Frame {
 }
 
 /// Sends the query to the store, and waits until its first rows or its end have arrived.
-pub async fn open(work: Execution<'_>, query: StoreQuery<'_>) -> Result<OpenAnswer, StoreRefusal> {
-    let Execution { control, asked, .. } = work;
-    let began = Instant::now();
-    let opened = timeout_at(asked.deadline, call(work, query, began)).await;
-    let outcome = match &opened {
-        Ok(Ok(_) | Err(StoreRefusal::Final(_) | StoreRefusal::PremiseFailed)) => "ok",
-        Ok(Err(_)) => "broken",
-        Err(_) => "timeout",
-    };
-    control.metrics.store_call("query", outcome, began.elapsed());
-    opened.unwrap_or_else(|_| Err(StoreRefusal::Final(asked.timeout_error())))
+pub fn open<'a>(work: Execution<'a>, query: StoreQuery<'a>) -> BoxFuture<'a, Result<OpenAnswer, StoreRefusal>> {
+    Box::pin(async move {
+        let Execution { control, asked, .. } = work;
+        let began = Instant::now();
+        let opened = timeout_at(asked.deadline, call(work, query, began)).await;
+        let outcome = match &opened {
+            Ok(Ok(_) | Err(StoreRefusal::Final(_) | StoreRefusal::PremiseFailed)) => "ok",
+            Ok(Err(_)) => "broken",
+            Err(_) => "timeout",
+        };
+        control.metrics.store_call("query", outcome, began.elapsed());
+        opened.unwrap_or_else(|_| Err(StoreRefusal::Final(asked.timeout_error())))
+    })
 }
 
 /// Whether the connection broke after the store had received the call. Tonic reports `Unavailable` if there was no
@@ -203,7 +206,7 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         accepts_cached: query.accepts_cached && !is_explained,
         unless: cached.map(|cached| cached.changed.clone()).unwrap_or_default(),
         premises: query.premises.to_vec(),
-        checked_by: raftduck_engine::build().into(),
+        checked_by: raftduck_duckdb::build().into(),
         caller: asked.call.caller.number().unwrap_or_default(),
         deliver: query.delivery.cloned(),
         snapshot: if let Snapshot::At(stamp) = asked.snapshot { Some(stamp.0) } else { None },
@@ -234,7 +237,7 @@ pub(crate) fn bounds_of(known: &[PartitionBound], partitions: &[PartitionId]) ->
 }
 
 fn encode_tables(tables: &[Table]) -> Result<Vec<Bytes>, StatementError> {
-    let tables = tables.iter().map(|table| serde_json::to_vec(&*hidden_columns::as_stored(table)).map(Bytes::from));
+    let tables = tables.iter().map(|table| hidden_columns::as_stored(table).to_json().map(Bytes::from));
     let failed = |error| StatementError::Internal(format!("a table cannot be written as JSON: {error}"));
     tables.collect::<Result<_, _>>().map_err(failed)
 }

@@ -9,7 +9,7 @@ use raftduck_cluster::audit::UsedObjects;
 use raftduck_cluster::catalog::temporary::TemporarySchema;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::transaction::Transaction;
-use raftduck_engine::{ProcessError, cast_sql, in_time_zone};
+use raftduck_duckdb::{ProcessError, cast_sql, in_time_zone};
 use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::catalog::{DatabaseName, Target};
 use raftduck_model::hash::BodyHasher;

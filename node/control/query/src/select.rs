@@ -8,7 +8,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use futures::future::{BoxFuture, join_all};
 use raftduck_cluster::view::ClusterView;
-use raftduck_engine::Scratch;
+use raftduck_duckdb::Scratch;
 use raftduck_model::meta::Meta;
 use raftduck_model::{Feature, PartitionId, StoreId, TableId};
 use raftduck_request::answer::{Answer, Coverage};

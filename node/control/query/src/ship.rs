@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream};
 use raftduck_cluster::scratch::ScratchError;
-use raftduck_engine::resources::{engine_threads, query_processes};
-use raftduck_engine::{FairQueue, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, QueuePermit, Scratch};
+use raftduck_duckdb::resources::{engine_threads, query_processes};
+use raftduck_duckdb::{FairQueue, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, QueuePermit, Scratch};
 use raftduck_model::{Column, Feature, PartitionId, StoreId, Table, TableId};
 use raftduck_request::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
 use raftduck_request::meter::Stage;
@@ -147,7 +147,7 @@ impl Execution<'_> {
         };
         let answers = answers.map_err(|refusal| transfer.assumptions.lock().suspect(refusal))?;
         transfer.check_same_state()?;
-        if let Some((store, _)) = answers.iter().find(|(_, answer)| answer.start.build != raftduck_engine::build()) {
+        if let Some((store, _)) = answers.iter().find(|(_, answer)| answer.start.build != raftduck_duckdb::build()) {
             return Err(StatementError::Internal(format!("store {store} may make other sort keys")).into());
         }
         let answers = answers.into_iter().map(|(_, answer)| answer.pieces(self.asked.deadline));

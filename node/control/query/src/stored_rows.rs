@@ -1,6 +1,7 @@
 //! Counts a table's rows by the log entries that wrote them. An UPDATE moves a row to a new entry, so only unchanged
 //! rows count for the entry that inserted them.
 
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::write_error::WriteError;
@@ -101,14 +102,16 @@ pub(crate) fn position_count(meta: &Meta, table: &Table) -> usize {
 }
 
 /// The condition for the rows between which no transaction can add any more. It names hidden columns.
-pub async fn settled_rows(work: Execution<'_>, table: &Table) -> Result<String, StatementError> {
-    let Execution { control, asked, .. } = work;
-    if !control.view().meta.has(Feature::Transactions) {
-        return Ok("true".to_owned());
-    }
-    let settled = control.router.settled(table.id, asked.deadline).await;
-    let mut until =
-        Vec::from_iter(settled.map_err(|error| WriteError::Unwritten(error.nothing_written()))?.into_values());
-    until.truncate(position_count(&control.view().meta, table));
-    Ok(in_spans(&[Span { after: vec![0; until.len()], until: Some(until) }]))
+pub fn settled_rows<'a>(work: Execution<'a>, table: &'a Table) -> BoxFuture<'a, Result<String, StatementError>> {
+    Box::pin(async move {
+        let Execution { control, asked, .. } = work;
+        if !control.view().meta.has(Feature::Transactions) {
+            return Ok("true".to_owned());
+        }
+        let settled = control.router.settled(table.id, asked.deadline).await;
+        let mut until =
+            Vec::from_iter(settled.map_err(|error| WriteError::Unwritten(error.nothing_written()))?.into_values());
+        until.truncate(position_count(&control.view().meta, table));
+        Ok(in_spans(&[Span { after: vec![0; until.len()], until: Some(until) }]))
+    })
 }

@@ -10,7 +10,7 @@ use raftduck_cluster::route::split::slices;
 use raftduck_cluster::source_status::Board;
 use raftduck_cluster::view::status;
 use raftduck_cluster::{keys, query_log};
-use raftduck_engine::QueryProcess;
+use raftduck_duckdb::QueryProcess;
 use raftduck_formats::Format;
 use raftduck_jobs::{ALL_JOBS_PREFIX, parse_job_change, parse_schedule};
 use raftduck_model::access::{Privileges, Securable};

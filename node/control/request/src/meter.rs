@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftduck_engine::Profile;
+use raftduck_duckdb::Profile;
 use raftduck_model::StoreId;
 use raftduck_wire::http::Statistics;
 use tokio::time::Instant;

@@ -93,7 +93,7 @@ async fn publish(control: &Control, plan: &Plan, is_whole: bool) -> Result<(), P
             return change(control, ops).await;
         }
         let command = control.view().meta.command(ops)?;
-        Box::pin(catalog::change_verbatim(control, None, command, control.deadline())).await?;
+        catalog::change_verbatim(control, None, command, control.deadline()).await?;
         Ok(())
     };
     let (mut batch, mut bytes) = (Vec::new(), 0);

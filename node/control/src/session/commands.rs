@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use arrow::array::RecordBatch;
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog::confirm_rights;
 use raftduck_model::limits;
 use raftduck_query::{Options, StatementOutcome};
@@ -44,22 +45,24 @@ impl Session {
     }
 
     /// Commits an implicit transaction. After an error, rolls it back and warns of what stays.
-    pub async fn end_implicit(&self) -> Result<(), Problem> {
-        if self.transaction_status() != TransactionStatus::Idle {
-            return Ok(());
-        }
-        if !self.0.state.lock().has_failed() {
-            // The log has the statements as done, since their rows were only held then.
-            let committed =
-                self.commit(None).await.inspect_err(|problem| self.log("COMMIT", "COMMIT").end(Err(problem)));
-            self.settle_changes().await;
-            return committed;
-        }
-        if let Some(effects) = self.abandon() {
-            self.0.notices.warn(format!("this took effect before the error, and stays: {effects}"));
-        }
-        self.audit_rollback().await;
-        Ok(())
+    pub fn end_implicit(&self) -> BoxFuture<'_, Result<(), Problem>> {
+        Box::pin(async move {
+            if self.transaction_status() != TransactionStatus::Idle {
+                return Ok(());
+            }
+            if !self.0.state.lock().has_failed() {
+                // The log has the statements as done, since their rows were only held then.
+                let committed =
+                    self.commit(None).await.inspect_err(|problem| self.log("COMMIT", "COMMIT").end(Err(problem)));
+                self.settle_changes().await;
+                return committed;
+            }
+            if let Some(effects) = self.abandon() {
+                self.0.notices.warn(format!("this took effect before the error, and stays: {effects}"));
+            }
+            self.audit_rollback().await;
+            Ok(())
+        })
     }
 
     /// For a rollback that no statement names.

@@ -7,6 +7,7 @@ use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use raftduck_cluster::control::Control;
 use raftduck_cluster::transaction::{self, Commit, CommitKey, Outcome, Transaction};
 use raftduck_cluster::write_error::WriteError;
+use raftduck_legacy::WritePath;
 use raftduck_maintenance::views;
 use raftduck_model::catalog::{CatalogOp, ObjectKind};
 use raftduck_model::ledger::TxnId;
@@ -26,7 +27,7 @@ const ROLLBACK_WAIT: Duration = Duration::from_secs(2);
 
 impl Session {
     pub(super) fn has_transactions(&self) -> bool {
-        self.gateway().control.view().meta.has(Feature::Transactions)
+        WritePath::of(&self.gateway().control) == WritePath::Atomic
     }
 
     /// The gateway as the open transaction sees it.
@@ -198,7 +199,7 @@ impl Session {
         let names = ids.iter().filter_map(|id| Some(meta.tables.get(id)?.qualified_name()));
         let ops = names.map(|name| CatalogOp::Drop { kind, name, if_exists: true, keep_until: None }).collect();
         let work = Execution { control, statements: &self.gateway().statements, asked };
-        Ok(Box::pin(ddl::apply(work, ops, "DROP TABLE")).await.map(drop)?)
+        Ok(ddl::apply(work, ops, "DROP TABLE").await.map(drop)?)
     }
 
     /// The id and the status of a transaction. Without an id, it is the session's own, which has none before it writes.

@@ -38,7 +38,7 @@ impl Session {
         }
         if let Some(sql) = &request.sql {
             let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
-            Box::pin(self.run_script(sql, Params::default(), options)).await?;
+            self.run_script(sql, Params::default(), options).await?;
             self.store_held(None, false).await?;
         }
         Ok(OpenedTransaction { id: started.detach(control.deadline()).await?.to_string(), duplicate })

@@ -4,9 +4,11 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use raftduck_cluster::transaction;
 use raftduck_formats::{Body, MESSAGE_BYTES};
+use raftduck_legacy::WritePath;
 use raftduck_model::access::{Privileges, Securable};
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::hash::body_digest;
@@ -20,7 +22,7 @@ use raftduck_wire::http::DdlAnswer;
 use raftduck_write::computed::Evaluator;
 use raftduck_write::dml::permit::Permit;
 use raftduck_write::held;
-use raftduck_write::rows::{self, Splitter, Target, Write};
+use raftduck_write::rows::{Splitter, Target, Write};
 
 use super::state::Transaction;
 use super::transaction::{Position, size_of_rows};
@@ -53,11 +55,13 @@ impl Session {
     }
 
     /// Inserts rows, whose columns are matched by name and converted. Returns their number.
-    pub async fn write(&self, table: &Table, rows: RecordBatch) -> Result<u64, Problem> {
-        let body = Body::of_rows(&rows).inspect_err(|_| self.fail())?;
-        let columns = rows.schema_ref().fields().iter().map(|field| field.name().clone()).collect();
-        drop(rows);
-        self.write_columns(table, body, Some(columns)).await
+    pub fn write<'a>(&'a self, table: &'a Table, rows: RecordBatch) -> BoxFuture<'a, Result<u64, Problem>> {
+        Box::pin(async move {
+            let body = Body::of_rows(&rows).inspect_err(|_| self.fail())?;
+            let columns = rows.schema_ref().fields().iter().map(|field| field.name().clone()).collect();
+            drop(rows);
+            self.write_columns(table, body, Some(columns)).await
+        })
     }
 
     /// Inserts the rows of a file. Returns their number.
@@ -143,7 +147,7 @@ impl Session {
         }
         let (key, is_atomic) = (asked.call().key.as_deref(), asked.call.transaction.is_some());
         if statement.is_plain_insert() {
-            let (table, rows) = Box::pin(held::rows_of(control, statements, asked)).await?;
+            let (table, rows) = held::rows_of(control, statements, asked).await?;
             if !is_atomic {
                 Box::pin(self.check_keys(&table, &rows, key.is_some())).await?;
             }
@@ -249,9 +253,14 @@ impl Session {
                 }
                 gateway.run_blocking(self.bearer().caller, deadline, move || Ok(splitter.split(&rows)?)).await
             }
+            .boxed()
         };
         let request = Write { target: Target::Table(table), key, within, digest, meter: Meter::default(), deadline };
-        Box::pin(rows::upsert(&self.control(), &gateway.statements, request, on_conflict, split)).await.map(drop)
+        let control = &self.control();
+        WritePath::of(control)
+            .write_rows(control, &gateway.statements, request, on_conflict.into(), &split)
+            .await
+            .map(drop)
     }
 
     /// Notes a write for a later ROLLBACK, unless it is known to have done nothing.

@@ -5,7 +5,6 @@ use raftduck_cluster::route::SplitError;
 use raftduck_model::{OnConflict, Table};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::primary_key::{PrimaryKeys, describe};
-use raftduck_write::legacy::rows;
 
 use super::transaction::HeldRows;
 use super::{Session, TransactionStatus};
@@ -23,7 +22,7 @@ impl Session {
             return Ok(());
         }
         let keys = PrimaryKeys::of(rows, table).map_err(|error| Problem::internal(&error))?;
-        rows::probe(&self.gateway().control, table, rows).await?;
+        raftduck_legacy::probe(&self.gateway().control, table, rows).await?;
         match self.in_transaction(|open| open.writes.take_keys(table.id, &keys)).flatten() {
             Some(row) => Err(SplitError::DuplicateKey { row: row as u64 + 1, key: describe(rows, table, row) }.into()),
             None => Ok(()),

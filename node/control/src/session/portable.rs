@@ -125,7 +125,7 @@ impl<'a> SessionKey<'a> {
     async fn transact(&self, compare: Vec<Compare>, then: Vec<Change>) -> Result<(), Problem> {
         let key = KeyDigest(rand::random());
         let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
-        let done = Box::pin(self.control.router.transact(self.partition, &transaction, self.control.deadline())).await;
+        let done = self.control.router.transact(self.partition, &transaction, self.control.deadline()).await;
         done.map(drop).map_err(|error| {
             let problem = Problem::from(WriteError::Append { error, key: None, created: false });
             let detail = format!("the session's state cannot be stored: {problem}");

@@ -34,15 +34,22 @@ pub fn split_script(sql: &str) -> Result<Vec<(usize, &str)>, Problem> {
 impl Session {
     /// Runs a statement or script that is all that the session does, and returns the outcome of its last statement.
     /// It stops at the first error. Parameters, timeout and idempotency key are those of the whole script.
-    pub async fn run_script(&self, sql: &str, params: Params, options: Options) -> Result<StatementOutcome, Problem> {
-        let failures = self.logged_failures();
-        let outcome = self.run_statements(sql, params, options).await;
-        if let Err(problem) = &outcome
-            && self.logged_failures() == failures
-        {
-            self.log_refusal(Refused::Sql(sql), problem);
-        }
-        outcome
+    pub fn run_script<'a>(
+        &'a self,
+        sql: &'a str,
+        params: Params,
+        options: Options,
+    ) -> BoxFuture<'a, Result<StatementOutcome, Problem>> {
+        Box::pin(async move {
+            let failures = self.logged_failures();
+            let outcome = self.run_statements(sql, params, options).await;
+            if let Err(problem) = &outcome
+                && self.logged_failures() == failures
+            {
+                self.log_refusal(Refused::Sql(sql), problem);
+            }
+            outcome
+        })
     }
 
     async fn run_statements(&self, sql: &str, params: Params, options: Options) -> Result<StatementOutcome, Problem> {

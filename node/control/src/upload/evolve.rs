@@ -52,7 +52,7 @@ impl Upload<'_> {
                     self.session.require(Role::Admin)?;
                     let call = RequestContext::of(Bearer::clone(&bearer), Meter::default());
                     let call = RequestContext { transaction: within.cloned(), ..call };
-                    Box::pin(alter::evolve(control, &gateway.statements, call, &table, &wanted, self.deadline)).await?;
+                    alter::evolve(control, &gateway.statements, call, &table, &wanted, self.deadline).await?;
                 }
                 // Another request may have altered the table.
                 None if catalog_version() > known => {}

@@ -6,14 +6,16 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::route::WriteMode;
+use raftduck_legacy::WritePath;
 use raftduck_model::{BodyDigest, OnConflict, Table};
 use raftduck_query::{StatementRequest, StoredRows, WrittenRows};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{EarlierRows, RowsAnswer};
-use raftduck_write::rows::{Target, Write, registering_entry, remember, write_in_mode};
+use raftduck_write::rows::{Target, Write, remember};
 use raftduck_write::truncation::Truncation;
 
 use super::Upload;
@@ -90,14 +92,17 @@ impl Load<'_> {
     async fn current_key(&self, key: &str, truncation: Option<&Truncation>) -> Result<(String, bool), Problem> {
         let (control, deadline) = (self.control(), self.upload.deadline);
         let Some(truncation) = truncation else {
-            return Ok((key.to_owned(), registering_entry(control, self.table, key, deadline).await?.is_some()));
+            return Ok((
+                key.to_owned(),
+                WritePath::of(control).registering_entry(control, self.table, key, deadline).await?.is_some(),
+            ));
         };
         let successor = format!("{key}-after-{}", truncation.revision);
         // It outlasts the key that it has replaced.
-        if registering_entry(control, self.table, &successor, deadline).await?.is_some() {
+        if WritePath::of(control).registering_entry(control, self.table, &successor, deadline).await?.is_some() {
             return Ok((successor, true));
         }
-        Ok(match registering_entry(control, self.table, key, deadline).await? {
+        Ok(match WritePath::of(control).registering_entry(control, self.table, key, deadline).await? {
             Some((partition, index)) if truncation.follows(partition, index) => (successor, false),
             entry => (key.to_owned(), entry.is_some()),
         })
@@ -122,16 +127,10 @@ impl Load<'_> {
         let Upload { digest, deadline, .. } = *self.upload;
         let (target, meter) = (Target::Table(self.table.clone()), self.upload.meter.clone());
         let mode = WriteMode { alone: true, ..self.on_conflict.into() };
-        let read = |splitter| self.upload.parse_and_split(self.control(), splitter, self.notes);
+        let read = |splitter| self.upload.parse_and_split(self.control(), splitter, self.notes).boxed();
         let statements = &self.upload.session.gateway().statements;
-        write_in_mode(
-            self.control(),
-            statements,
-            Write { target, key, within: None, digest, meter, deadline },
-            mode,
-            read,
-        )
-        .await
+        let write = Write { target, key, within: None, digest, meter, deadline };
+        WritePath::of(self.control()).write_rows(self.control(), statements, write, mode, &read).await
     }
 
     fn control(&self) -> &Control {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use raftduck_cluster::catalog::{self, ChangeError};
-use raftduck_engine::cast_sql;
+use raftduck_duckdb::cast_sql;
 use raftduck_model::catalog::{CatalogOp, ObjectKind, ObjectName, QualifiedName, TableChange};
 use raftduck_model::ident::quote;
 use raftduck_model::meta::{Meta, MetaCommand, MetaError};
@@ -33,25 +33,27 @@ use locked::Locked;
 
 const DONE: &str = "ALTER TABLE";
 
-pub async fn run(work: Execution<'_>, head: &AlterTable) -> Result<DdlAnswer, StatementError> {
-    let Execution { control, asked, .. } = work;
-    control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
-    let meta = catalog::newest_view(control, asked.deadline).await?.meta.clone();
-    let name = meta.resolve(ObjectKind::Table, &head.table, &work.search_path());
-    work.authorize_definition(&name)?;
-    let mut asked = asked.clone();
-    meta.table_named(&name).inspect(|_| asked.call.unguard(name.clone()));
-    let work = Execution { asked: &asked, ..work };
-    match (meta.table_named(&name), head.alterations.as_slice()) {
-        (None, _) if head.if_exists => ddl::apply(work, Vec::new(), DONE).await,
-        (table, [Alteration::Column(column, action)]) => match table.filter(|_| meta.has(Feature::Declarations)) {
-            Some(table) if needs_lock(work, table, column, action).await? => {
-                in_transaction(work, &head.table, &head.alterations).await
-            }
-            _ => online(work, &head.table, column, action).await,
-        },
-        (_, alterations) => in_transaction(work, &head.table, alterations).await,
-    }
+pub fn run<'a>(work: Execution<'a>, head: &'a AlterTable) -> BoxFuture<'a, Result<DdlAnswer, StatementError>> {
+    Box::pin(async move {
+        let Execution { control, asked, .. } = work;
+        control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
+        let meta = catalog::newest_view(control, asked.deadline).await?.meta.clone();
+        let name = meta.resolve(ObjectKind::Table, &head.table, &work.search_path());
+        work.authorize_definition(&name)?;
+        let mut asked = asked.clone();
+        meta.table_named(&name).inspect(|_| asked.call.unguard(name.clone()));
+        let work = Execution { asked: &asked, ..work };
+        match (meta.table_named(&name), head.alterations.as_slice()) {
+            (None, _) if head.if_exists => ddl::apply(work, Vec::new(), DONE).await,
+            (table, [Alteration::Column(column, action)]) => match table.filter(|_| meta.has(Feature::Declarations)) {
+                Some(table) if needs_lock(work, table, column, action).await? => {
+                    in_transaction(work, &head.table, &head.alterations).await
+                }
+                _ => online(work, &head.table, column, action).await,
+            },
+            (_, alterations) => in_transaction(work, &head.table, alterations).await,
+        }
+    })
 }
 
 /// Whether the change of a column takes several steps.

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, RecordBatch, StringArray, new_null_array};
 use arrow::compute::{CastOptions, cast_with_options, concat, interleave};
 use arrow::datatypes::DataType;
+use futures::future::BoxFuture;
 use raftduck_cluster::control::Control;
-use raftduck_engine::{Scratch, cast_sql};
+use raftduck_duckdb::{Scratch, cast_sql};
 use raftduck_formats::MemoryReserver;
 use raftduck_model::catalog::SearchPath;
 use raftduck_model::{BodyDigest, Column, ColumnType, Table, jsonb};
@@ -73,8 +74,10 @@ impl<'a> Evaluator<'a> {
 
     /// # Errors
     /// If an expression fails, or a row violates a constraint. Nothing was written, but sequences may have advanced.
-    pub async fn complete(&self, rows: RecordBatch) -> Result<RecordBatch, StatementError> {
-        if self.table.has_expressions() { Box::pin(self.evaluate_all(rows)).await } else { Ok(rows) }
+    pub fn complete(&self, rows: RecordBatch) -> BoxFuture<'_, Result<RecordBatch, StatementError>> {
+        Box::pin(async move {
+            if self.table.has_expressions() { Box::pin(self.evaluate_all(rows)).await } else { Ok(rows) }
+        })
     }
 
     async fn evaluate_all(&self, rows: RecordBatch) -> Result<RecordBatch, StatementError> {

@@ -1,5 +1,6 @@
 //! CREATE TABLE, DROP TABLE.
 
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
 use raftduck_model::access::{Privileges, Securable};
@@ -20,17 +21,19 @@ use crate::definition;
 
 pub mod objects;
 
-pub async fn create(work: Execution<'_>, head: CreateTable) -> Result<DdlAnswer, StatementError> {
-    let name = work.new_name(&head.name).await?;
-    let (mut table, mut ops) = definition::read(work, &name, &head.sql).await?;
-    table.distribution = match head.placement {
-        Placement::Unsaid if !table.primary_key.is_empty() => definition::by_primary_key(&table)?,
-        placement => partition_key(work.control, &placement, &table.columns)?.into(),
-    };
-    let table = table.with_options(&head.options)?;
-    ops.extend(work.replacing(ObjectKind::Table, &name, head.existing));
-    ops.push(CatalogOp::CreateTable { table: Box::new(table), if_not_exists: head.existing == Existing::Keep });
-    apply(work, ops, "CREATE TABLE").await
+pub fn create(work: Execution<'_>, head: CreateTable) -> BoxFuture<'_, Result<DdlAnswer, StatementError>> {
+    Box::pin(async move {
+        let name = work.new_name(&head.name).await?;
+        let (mut table, mut ops) = definition::read(work, &name, &head.sql).await?;
+        table.distribution = match head.placement {
+            Placement::Unsaid if !table.primary_key.is_empty() => definition::by_primary_key(&table)?,
+            placement => partition_key(work.control, &placement, &table.columns)?.into(),
+        };
+        let table = table.with_options(&head.options)?;
+        ops.extend(work.replacing(ObjectKind::Table, &name, head.existing));
+        ops.push(CatalogOp::CreateTable { table: Box::new(table), if_not_exists: head.existing == Existing::Keep });
+        apply(work, ops, "CREATE TABLE").await
+    })
 }
 
 /// Determines the new table's [`Table::key`].
@@ -69,24 +72,27 @@ pub(crate) async fn create_table(
 }
 
 /// Keeps other writers out of the tables until the statement's transaction ends.
-pub async fn lock(work: Execution<'_>, tables: &[ObjectName]) -> Result<(), StatementError> {
-    let (meta, committed) = (work.control.view().meta.clone(), work.control.outside().view().meta.clone());
-    let (own, mut ops) = (work.asked.call.transaction.as_ref().and_then(|transaction| transaction.id()), Vec::new());
-    for name in tables {
-        let table = work.target(&meta, name)?;
-        let (rights, on) = (work.asked.call.bearer.rights(), Securable::relation(&table.qualified_name()));
-        if !meta
-            .access
-            .any_privileges(&rights, &on)
-            .intersects(Privileges::WRITE - Privileges::SELECT - Privileges::INSERT)
-        {
-            meta.access.check(&rights, &on, Privileges::UPDATE)?;
+pub fn lock<'a>(work: Execution<'a>, tables: &'a [ObjectName]) -> BoxFuture<'a, Result<(), StatementError>> {
+    Box::pin(async move {
+        let (meta, committed) = (work.control.view().meta.clone(), work.control.outside().view().meta.clone());
+        let (own, mut ops) =
+            (work.asked.call.transaction.as_ref().and_then(|transaction| transaction.id()), Vec::new());
+        for name in tables {
+            let table = work.target(&meta, name)?;
+            let (rights, on) = (work.asked.call.bearer.rights(), Securable::relation(&table.qualified_name()));
+            if !meta
+                .access
+                .any_privileges(&rights, &on)
+                .intersects(Privileges::WRITE - Privileges::SELECT - Privileges::INSERT)
+            {
+                meta.access.check(&rights, &on, Privileges::UPDATE)?;
+            }
+            if own.is_none() || committed.holder(table.id) != own {
+                ops.push(CatalogOp::Lock { table: table.qualified_name() });
+            }
         }
-        if own.is_none() || committed.holder(table.id) != own {
-            ops.push(CatalogOp::Lock { table: table.qualified_name() });
-        }
-    }
-    apply(work, ops, "LOCK TABLE").await.map(drop)
+        apply(work, ops, "LOCK TABLE").await.map(drop)
+    })
 }
 
 pub(crate) fn altered_sequence(
@@ -114,39 +120,51 @@ pub async fn create_object(
 }
 
 /// Applies all operations or none. `done` names the statement in the answer.
-pub async fn apply(work: Execution<'_>, ops: Vec<CatalogOp>, done: &str) -> Result<DdlAnswer, StatementError> {
-    if ops.is_empty() {
-        work.asked.record_plan(work.control, "ddl");
-        let elapsed_ms = work.asked.call.meter.elapsed_ms();
-        return Ok(DdlAnswer { done: done.to_owned(), elapsed_ms, ..DdlAnswer::default() });
-    }
-    let meta = work.control.view().meta.clone();
-    meta.cluster.ok_or(StatementError::NotReady)?;
-    let command = meta.command(ops)?;
-    change(work, command, done).await
+pub fn apply<'a>(
+    work: Execution<'a>,
+    ops: Vec<CatalogOp>,
+    done: &'a str,
+) -> BoxFuture<'a, Result<DdlAnswer, StatementError>> {
+    Box::pin(async move {
+        if ops.is_empty() {
+            work.asked.record_plan(work.control, "ddl");
+            let elapsed_ms = work.asked.call.meter.elapsed_ms();
+            return Ok(DdlAnswer { done: done.to_owned(), elapsed_ms, ..DdlAnswer::default() });
+        }
+        let meta = work.control.view().meta.clone();
+        meta.cluster.ok_or(StatementError::NotReady)?;
+        let command = meta.command(ops)?;
+        change(work, command, done).await
+    })
 }
 
 /// Sends the change to the meta group. `done` names it in the answer.
-pub async fn change(work: Execution<'_>, command: MetaCommand, done: &str) -> Result<DdlAnswer, StatementError> {
-    let Execution { control, asked, .. } = work;
-    if control.view().meta.cluster.is_none() {
-        return Err(StatementError::NotReady);
-    }
-    asked.call.meter.enter(Stage::Run);
-    // A retry of a script is another session, which needs temporary objects of its own.
-    let is_temporary = serde_json::to_string(&command).is_ok_and(|json| json.contains(&*asked.call.temporary.name));
-    let changed = catalog::change(control, request_id(asked).filter(|_| !is_temporary), command, asked.deadline);
-    let reply = match &asked.call.transaction {
-        // It may wait for long. If it is cancelled, the change may still arrive.
-        Some(transaction) => asked.unless_cancelled(changed).await.inspect_err(|_| transaction.roll_back())??,
-        None => changed.await?,
-    };
-    let table = match reply {
-        MetaReply::Done | MetaReply::Groups { .. } | MetaReply::Values { .. } | MetaReply::Sequences { .. } => None,
-        MetaReply::Table { table } => Some(table_info(&table, &control.view().meta)),
-    };
-    asked.record_plan(control, "ddl");
-    Ok(DdlAnswer { done: done.to_owned(), table, notes: Vec::new(), elapsed_ms: asked.call.meter.elapsed_ms() })
+pub fn change<'a>(
+    work: Execution<'a>,
+    command: MetaCommand,
+    done: &'a str,
+) -> BoxFuture<'a, Result<DdlAnswer, StatementError>> {
+    Box::pin(async move {
+        let Execution { control, asked, .. } = work;
+        if control.view().meta.cluster.is_none() {
+            return Err(StatementError::NotReady);
+        }
+        asked.call.meter.enter(Stage::Run);
+        // A retry of a script is another session, which needs temporary objects of its own.
+        let is_temporary = command.to_json().is_ok_and(|json| json.contains(&*asked.call.temporary.name));
+        let changed = catalog::change(control, request_id(asked).filter(|_| !is_temporary), command, asked.deadline);
+        let reply = match &asked.call.transaction {
+            // It may wait for long. If it is cancelled, the change may still arrive.
+            Some(transaction) => asked.unless_cancelled(changed).await.inspect_err(|_| transaction.roll_back())??,
+            None => changed.await?,
+        };
+        let table = match reply {
+            MetaReply::Done | MetaReply::Groups { .. } | MetaReply::Values { .. } | MetaReply::Sequences { .. } => None,
+            MetaReply::Table { table } => Some(table_info(&table, &control.view().meta)),
+        };
+        asked.record_plan(control, "ddl");
+        Ok(DdlAnswer { done: done.to_owned(), table, notes: Vec::new(), elapsed_ms: asked.call.meter.elapsed_ms() })
+    })
 }
 
 /// The same statement under the same key counts as the same change, whichever gateway receives it.

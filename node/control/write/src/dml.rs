@@ -1,31 +1,32 @@
 //! Statements that write rows: INSERT, UPDATE, DELETE, MERGE, COPY and CREATE TABLE … AS.
 
-pub(crate) mod assignments;
+pub mod assignments;
 pub(crate) mod blocking;
 pub mod change;
-pub(crate) mod columns;
-pub(crate) mod copy;
-pub(crate) mod create_table_as;
-pub(crate) mod found;
-pub(crate) mod insert;
+pub mod columns;
+pub mod copy;
+pub mod create_table_as;
+pub mod found;
+pub mod insert;
 pub mod insert_select;
-pub(crate) mod load;
-pub(crate) mod on_conflict;
+pub mod load;
+pub mod on_conflict;
 pub mod permit;
 pub mod points;
-pub(crate) mod replace;
+pub mod replace;
 pub mod returning;
-pub(crate) mod spool;
+pub mod spool;
 pub(crate) mod statement;
 mod truncate;
-pub(crate) mod turn;
-pub(crate) mod upsert;
+pub mod turn;
+pub mod upsert;
 mod with_writes;
 
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use raftduck_cluster::write_error::WriteError;
+use raftduck_cluster::view::ClusterView;
+use raftduck_model::Table;
 use raftduck_query::names::with_named_tables;
 use raftduck_query::{Execution, StatementError, StatementOutcome};
 use raftduck_sql::head::CopyStatement;
@@ -34,9 +35,10 @@ use raftduck_wire::http::RowsAnswer;
 
 pub use self::copy::import::check_import_option;
 pub use self::copy::listing::files_below;
+use self::create_table_as::Atomically;
 use self::permit::without_hidden_values;
 use self::statement::{Source, WriteStatement};
-use crate::{ddl, legacy, truncation};
+use crate::{ddl, truncation};
 
 /// Runs the statement with the catalog that this gateway has.
 pub fn run(work: Execution<'_>) -> BoxFuture<'_, Result<StatementOutcome, StatementError>> {
@@ -44,15 +46,25 @@ pub fn run(work: Execution<'_>) -> BoxFuture<'_, Result<StatementOutcome, Statem
     Box::pin(dispatch(work))
 }
 
+/// Runs an UPDATE or DELETE on a table of `view`, whichever table it names. Returns the number of rows.
+pub fn change_table<'a>(
+    work: Execution<'a>,
+    head: &'a Change,
+    view: &'a ClusterView,
+    table: &'a Arc<Table>,
+) -> BoxFuture<'a, Result<u64, StatementError>> {
+    Box::pin(async move { Ok(WriteStatement::new(work, table).run(Source::Change(head, view)).await?.0.rows) })
+}
+
 async fn dispatch(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
-    let Execution { control, asked, .. } = work;
+    let asked = work.asked;
     if let ParsedStatement::Copy(_) = &*asked.head {
         copy::authorize(work)?;
     }
     // Large futures are boxed, since each small INSERT would copy their bytes.
     match &*asked.head {
         ParsedStatement::CreateTableAs(head) => {
-            Box::pin(create_table_as::create(work, head)).await.map(StatementOutcome::Written)
+            create_table_as::create(work, head, &Atomically).await.map(StatementOutcome::Written)
         }
         ParsedStatement::Copy(CopyStatement::To { query, files }) => {
             copy::export(work, query, files).await.map(StatementOutcome::Written)
@@ -61,13 +73,7 @@ async fn dispatch(work: Execution<'_>) -> Result<StatementOutcome, StatementErro
         ParsedStatement::Truncate { tables, restarts_identity } => {
             Box::pin(truncate::run(work, tables, *restarts_identity)).await.map(StatementOutcome::Done)
         }
-        _ if legacy::is_needed(control, asked.call.key.as_deref()) && asked.call.transaction.is_none() => {
-            Box::pin(legacy::run(work)).await
-        }
-        _ => match write(work).await {
-            Err(StatementError::Write(WriteError::KeyOfEarlierLevel)) => Box::pin(legacy::run(work)).await,
-            outcome => outcome,
-        },
+        _ => write(work).await,
     }
 }
 

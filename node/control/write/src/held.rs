@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog::{newest_view, with_current_catalog};
 use raftduck_cluster::control::Control;
 use raftduck_model::{Table, TableId};
@@ -13,26 +14,29 @@ use raftduck_sql::ParsedStatement;
 use crate::dml::{insert, returning};
 
 /// The table and the rows of INSERT … VALUES. Writes nothing.
-pub async fn rows_of(
-    control: &Control,
-    statements: &Statements,
-    asked: &StatementRequest,
-) -> Result<(Arc<Table>, RecordBatch), StatementError> {
-    let ParsedStatement::InsertValues(head) = &*asked.head else {
-        return Err(StatementError::Internal("only the rows of VALUES are held".to_owned()));
-    };
-    let work = Execution { statements, control, asked };
-    work.check_temporary_schema().await?;
-    let needs_newest = head.columns.is_none() || work.depends_on_names();
-    if needs_newest {
-        newest_view(control, asked.deadline).await?;
-    }
-    let values = if head.is_plain() { asked } else { &asked.for_part(&head.rows) };
-    let evaluate = || insert::evaluate(Execution { asked: values, ..work }, head);
-    let rows = with_current_catalog(control, asked.deadline, needs_newest, StatementError::staleness, evaluate).await;
-    let rows = rows.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)).with_offset_in(&asked.sql))?;
-    asked.record_plan(control, "insert");
-    Ok(rows)
+pub fn rows_of<'a>(
+    control: &'a Control,
+    statements: &'a Statements,
+    asked: &'a StatementRequest,
+) -> BoxFuture<'a, Result<(Arc<Table>, RecordBatch), StatementError>> {
+    Box::pin(async move {
+        let ParsedStatement::InsertValues(head) = &*asked.head else {
+            return Err(StatementError::Internal("only the rows of VALUES are held".to_owned()));
+        };
+        let work = Execution { statements, control, asked };
+        work.check_temporary_schema().await?;
+        let needs_newest = head.columns.is_none() || work.depends_on_names();
+        if needs_newest {
+            newest_view(control, asked.deadline).await?;
+        }
+        let values = if head.is_plain() { asked } else { &asked.for_part(&head.rows) };
+        let evaluate = || insert::evaluate(Execution { asked: values, ..work }, head);
+        let rows =
+            with_current_catalog(control, asked.deadline, needs_newest, StatementError::staleness, evaluate).await;
+        let rows = rows.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)).with_offset_in(&asked.sql))?;
+        asked.record_plan(control, "insert");
+        Ok(rows)
+    })
 }
 
 /// The result of the INSERT's RETURNING clause, if it has one.

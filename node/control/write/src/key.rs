@@ -13,7 +13,7 @@ use raftduck_wire::moment::moment;
 use uuid::Uuid;
 
 /// The prefix of keys that a gateway generated.
-pub(crate) const GENERATED_PREFIX: &str = "raftduck-";
+pub const GENERATED_PREFIX: &str = "raftduck-";
 /// The digest of a committed body has [`COMMITTED_BITS`] at these places, and none from below level 9 has.
 const MARKED_BITS: u64 = 0xf << 60 | 1 << 33;
 const COMMITTED_BITS: u64 = 2 << 60;
@@ -23,7 +23,7 @@ const MOMENT_DIGITS: usize = 8;
 
 /// The request's name. It is the same for each repetition, and known before the rows are split: the client's key, or
 /// the beginning of the key that will be generated.
-pub(crate) fn name(key: Option<&str>) -> Cow<'_, str> {
+pub fn name(key: Option<&str>) -> Cow<'_, str> {
     let Some(key) = key else {
         let id = Uuid::new_v4();
         let (_, b, c, rest) = id.as_fields();
@@ -37,7 +37,7 @@ pub(crate) fn name(key: Option<&str>) -> Cow<'_, str> {
 
 /// The part of a name whose hash chooses the home partition. If it is equal, small requests of the same moment share
 /// log entries. In a client's key, it is the text in the first braces, as in Redis Cluster, or else the whole key.
-pub(crate) fn home(name: &str) -> &str {
+pub fn home(name: &str) -> &str {
     let made = name.strip_prefix(GENERATED_PREFIX).filter(|id| Uuid::try_parse(id).is_ok());
     let moment = made.and_then(|id| id.get(..MOMENT_DIGITS));
     let braces = || name.split_once('{')?.1.split_once('}').map(|(tag, _)| tag).filter(|tag| !tag.is_empty());
@@ -45,7 +45,7 @@ pub(crate) fn home(name: &str) -> &str {
 }
 
 /// The number at the end of a key that a gateway has generated below level 9. None for any other key.
-pub(crate) fn fingerprint_in(key: &str) -> Option<u64> {
+pub fn fingerprint_in(key: &str) -> Option<u64> {
     let (id, fingerprint) = key.strip_prefix(GENERATED_PREFIX)?.split_once('-')?;
     let made = Uuid::try_parse(id).is_ok() && fingerprint.len() == 16;
     made.then(|| u64::from_str_radix(fingerprint, 16).ok()).flatten()
@@ -85,12 +85,12 @@ fn named_home(meta: &Meta, key: &str) -> Option<PartitionId> {
 }
 
 /// Whether a request's first rows go to the key's home partition, and so register a client's key.
-pub(crate) fn first_rows_register(key: &str, table: &Table) -> bool {
+pub fn first_rows_register(key: &str, table: &Table) -> bool {
     table.distribution == Distribution::Random && fingerprint_in(key).is_none()
 }
 
 /// What the key's home remembers it as.
-pub(crate) fn registered_as(key: &str, table: &Table) -> KeyDigest {
+pub fn registered_as(key: &str, table: &Table) -> KeyDigest {
     if first_rows_register(key, table) {
         return key_digest(table.id, key);
     }
@@ -108,19 +108,7 @@ pub(crate) fn is_committed_body(digest: BodyDigest) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use raftduck_model::SchemaVersion;
-
     use super::*;
-    use crate::legacy::rows::Fingerprint;
-
-    #[test]
-    fn a_key_that_was_made_has_the_home_that_its_request_had() {
-        let called = name(None);
-        assert_ne!(called, name(None));
-        let key = Fingerprint::new(SchemaVersion(1), BodyDigest(1), &[]).generate_key(&called);
-        assert_eq!(name(Some(&key)), called);
-        assert_eq!(home(&called).len(), MOMENT_DIGITS);
-    }
 
     #[test]
     fn a_clients_key_chooses_by_its_first_braces_or_as_a_whole() {

@@ -13,7 +13,6 @@ pub mod dml;
 mod enclosing;
 pub mod held;
 pub mod key;
-pub mod legacy;
 pub mod row_changes;
 pub mod rows;
 pub mod truncation;

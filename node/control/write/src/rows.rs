@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog::{self, ChangeError};
 use raftduck_cluster::control::Control;
 use raftduck_cluster::route::split::{one_row_per_key, split};
@@ -15,6 +16,7 @@ use raftduck_model::meta::MetaReply;
 use raftduck_model::{BodyDigest, Column, LogIndex, OnConflict, PartitionId, SchemaVersion, Table, TableId};
 use raftduck_query::{Statements, WrittenRows};
 use raftduck_request::meter::{Meter, Stage};
+use raftduck_request::problem::Problem;
 use raftduck_rows::primary_key::PrimaryKeys;
 use raftduck_wire::http::RowsAnswer;
 use tokio::time::Instant;
@@ -23,10 +25,9 @@ mod receipt;
 pub mod remember;
 
 use self::receipt::Receipt;
-pub(crate) use self::remember::affects_split;
-pub use self::remember::remember;
+pub use self::remember::{affects_split, remember};
 use crate::atomic::{Atomic, Done, Extent, Request, is_transient};
-use crate::{key, legacy};
+use crate::key;
 
 #[derive(Clone)]
 pub struct Write<'a> {
@@ -54,15 +55,15 @@ pub enum Target {
 }
 
 /// The result of parsing and splitting a request's rows.
-pub(crate) type SplitResult<E> = Result<Vec<Chunk>, E>;
+pub type SplitResult<E> = Result<Vec<Chunk>, E>;
 
 /// Splits rows that were parsed by a table's columns.
 #[derive(Clone)]
 pub struct Splitter {
     /// The table, at the version by which the rows are to be parsed.
     pub table: Arc<Table>,
-    pub(crate) spread: Spread,
-    pub(crate) on_conflict: OnConflict,
+    pub spread: Spread,
+    pub on_conflict: OnConflict,
     /// Whether a retry has to be split in the same way, even if defaults are volatile.
     pub is_repeatable: bool,
 }
@@ -80,114 +81,92 @@ impl Splitter {
     }
 }
 
-/// Writes the rows that `read` returns. `read` is called again if the rows have to be parsed by another version of the
-/// table than at first.
-///
-/// # Errors
-/// Those of `read` and of [`WriteError`]. No row is written then, unless the error says otherwise.
-pub async fn upsert<E, F>(
-    control: &Control,
-    statements: &Statements,
-    request: Write<'_>,
-    on_conflict: OnConflict,
-    read: impl Fn(Splitter) -> F,
-) -> Result<RowsAnswer, E>
-where
-    E: From<WriteError>,
-    F: Future<Output = SplitResult<E>>,
-{
-    write_in_mode(control, statements, request, on_conflict.into(), read).await.map(|(answer, _)| answer)
-}
+/// Parses and splits a request's rows. It is called again if they have to be parsed by another version of the table.
+pub type ReadRows<'a> = dyn Fn(Splitter) -> BoxFuture<'a, SplitResult<Problem>> + Sync + 'a;
 
-/// Like [`upsert`]. With [`WriteMode::alone`], also returns where an earlier request has written the rows.
-pub async fn write_in_mode<E, F>(
-    control: &Control,
-    statements: &Statements,
-    request: Write<'_>,
-    mode: WriteMode,
-    read: impl Fn(Splitter) -> F,
-) -> Result<(RowsAnswer, Vec<WrittenRows>), E>
-where
-    E: From<WriteError>,
-    F: Future<Output = SplitResult<E>>,
-{
-    // The same body with another action is another request.
-    let request = Write { digest: BodyDigest(request.digest.0.rotate_left(mode.on_conflict as u32)), ..request };
-    if request.within.is_some() || !legacy::is_needed(control, request.key) {
-        match write_atomically(control, statements, &request, mode, &read).await {
-            Err(Refusal::Write(WriteError::KeyOfEarlierLevel)) => {}
-            Err(Refusal::Write(error)) => return Err(error.into()),
-            Err(Refusal::Rows(error)) => return Err(error),
-            Ok(written) => return Ok(written),
-        }
-    }
-    Box::pin(legacy::rows::write(control, request, mode, read)).await
-}
-
-enum Refusal<E> {
-    Rows(E),
+/// Why rows were not written.
+pub enum Refusal {
+    /// They could not be read.
+    Rows(Problem),
     Write(WriteError),
 }
 
-impl<E> From<WriteError> for Refusal<E> {
+impl From<WriteError> for Refusal {
     fn from(error: WriteError) -> Self {
         Self::Write(error)
     }
 }
 
-async fn write_atomically<E: From<WriteError>, F: Future<Output = SplitResult<E>>>(
-    control: &Control,
-    statements: &Statements,
-    Write { target, key, within, digest, meter, deadline }: &Write<'_>,
+/// Writes the rows that `read` returns. With [`WriteMode::alone`], also returns where an earlier request has written them.
+///
+/// # Errors
+/// No row is written then, unless the error says otherwise.
+pub fn write<'a>(
+    control: &'a Control,
+    statements: &'a Statements,
+    request: &'a Write<'a>,
     mode: WriteMode,
-    read: &impl Fn(Splitter) -> F,
-) -> Result<(RowsAnswer, Vec<WrittenRows>), Refusal<E>> {
-    let (key, digest, deadline, mut spread) = (*key, *digest, *deadline, key::spread(control, *key)?);
-    if within.as_ref().is_some_and(|transaction| transaction.is_resumed()) {
-        // A retry completes the request, and so must have the same parts after any split.
-        let map = spread.map.at(0);
-        spread = Spread { map, home: map.ancestor(spread.home) };
-    }
-    let (on_conflict, created) = (mode.on_conflict, matches!(target, Target::New { .. }));
-    let read = |table: &Arc<Table>| read(Splitter { table: table.clone(), spread, on_conflict, is_repeatable: false });
-    let (table, chunks) = target.clone().read(control, meter, deadline, &read).await.map_err(Refusal::Rows)?;
-    meter.enter(Stage::Run);
-    let begin = || {
-        Atomic::begin(
-            control,
-            Request { statements, table: &table, within: within.clone(), key, digest, spread, caller: None, deadline },
-        )
-    };
-    let receipt = key.filter(|_| mode.alone).map(|key| Receipt { control, table: &table, key, deadline });
-    let done = match chunks {
-        Err(error) => begin().await?.end(Err(Refusal::Rows(error))).await?,
-        Ok(chunks) => {
-            let parts: Vec<Part> = chunks.into_iter().map(Chunk::into).collect();
-            meter.partitions(parts.chunk_by(|one, next| one.partition == next.partition).count());
-            loop {
-                match send(&begin().await?, mode, &parts, receipt.as_ref()).await {
-                    Err(error) if is_transient(&error) && within.is_none() && Instant::now() < deadline => {}
-                    done => break done?,
+    read: &'a ReadRows<'_>,
+) -> BoxFuture<'a, Result<(RowsAnswer, Vec<WrittenRows>), Refusal>> {
+    Box::pin(async move {
+        let Write { target, key, within, digest, meter, deadline } = request;
+        let (key, digest, deadline, mut spread) = (*key, *digest, *deadline, key::spread(control, *key)?);
+        if within.as_ref().is_some_and(|transaction| transaction.is_resumed()) {
+            // A retry completes the request, and so must have the same parts after any split.
+            let map = spread.map.at(0);
+            spread = Spread { map, home: map.ancestor(spread.home) };
+        }
+        let (on_conflict, created) = (mode.on_conflict, matches!(target, Target::New { .. }));
+        let read =
+            |table: &Arc<Table>| read(Splitter { table: table.clone(), spread, on_conflict, is_repeatable: false });
+        let (table, chunks) = target.clone().read(control, meter, deadline, &read).await.map_err(Refusal::Rows)?;
+        meter.enter(Stage::Run);
+        let begin = || {
+            Atomic::begin(
+                control,
+                Request {
+                    statements,
+                    table: &table,
+                    within: within.clone(),
+                    key,
+                    digest,
+                    spread,
+                    caller: None,
+                    deadline,
+                },
+            )
+        };
+        let receipt = key.filter(|_| mode.alone).map(|key| Receipt { control, table: &table, key, deadline });
+        let done = match chunks {
+            Err(error) => begin().await?.end(Err(Refusal::Rows(error))).await?,
+            Ok(chunks) => {
+                let parts: Vec<Part> = chunks.into_iter().map(Chunk::into).collect();
+                meter.partitions(parts.chunk_by(|one, next| one.partition == next.partition).count());
+                loop {
+                    match send(&begin().await?, mode, &parts, receipt.as_ref()).await {
+                        Err(error) if is_transient(&error) && within.is_none() && Instant::now() < deadline => {}
+                        done => break done?,
+                    }
                 }
             }
-        }
-    };
-    control.metrics.rows(done.rows, done.is_duplicate);
-    let earlier = match receipt.filter(|_| done.is_duplicate) {
-        Some(receipt) => Box::pin(receipt.load()).await.unwrap_or_default(),
-        None => Vec::new(),
-    };
-    let answer = RowsAnswer {
-        table: table.qualified_name().to_string(),
-        rows: done.rows,
-        change: None,
-        duplicate: done.is_duplicate,
-        earlier: None,
-        created,
-        notes: Vec::new(),
-        elapsed_ms: meter.elapsed_ms(),
-    };
-    Ok((answer, earlier))
+        };
+        control.metrics.rows(done.rows, done.is_duplicate);
+        let earlier = match receipt.filter(|_| done.is_duplicate) {
+            Some(receipt) => Box::pin(receipt.load()).await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let answer = RowsAnswer {
+            table: table.qualified_name().to_string(),
+            rows: done.rows,
+            change: None,
+            duplicate: done.is_duplicate,
+            earlier: None,
+            created,
+            notes: Vec::new(),
+            elapsed_ms: meter.elapsed_ms(),
+        };
+        Ok((answer, earlier))
+    })
 }
 
 async fn send(
@@ -225,9 +204,6 @@ pub async fn registering_entry(
     key: &str,
     deadline: Instant,
 ) -> Result<Option<(PartitionId, LogIndex)>, WriteError> {
-    if legacy::is_needed(control, Some(key)) {
-        return legacy::rows::registering_entry(control, table, key, deadline).await;
-    }
     let home = key::home_of(control, key)?;
     let found = control.router.committed(home, key::registered_as(key, table), deadline).await;
     Ok(found.map_err(WriteError::Unwritten)?.map(|found| (home, found.index)))
@@ -235,7 +211,7 @@ pub async fn registering_entry(
 
 impl Target {
     /// The table, and the result of parsing the rows by it.
-    pub(crate) async fn read<E: From<WriteError>, F: Future<Output = SplitResult<E>>>(
+    pub async fn read<E: From<WriteError>, F: Future<Output = SplitResult<E>>>(
         self,
         control: &Control,
         meter: &Meter,

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use raftduck_cluster::control::Control;
 use raftduck_cluster::keys::KeyReader;
 use raftduck_model::kv::{self, Change, Compare, Expected, Expiry, Transaction};
@@ -90,18 +90,20 @@ impl Truncation {
 
 /// Records that a statement has deleted all rows. A failure is not the statement's: without the record, a load finds
 /// the table empty by itself, or reports its rows as missing.
-pub(crate) async fn record(work: Execution<'_>, table: &Table) {
-    let Execution { control, statements, asked } = work;
-    if !Truncation::is_supported(control) {
-        return;
-    }
-    let record = async {
-        let known = Truncation::read(control, table, asked.deadline).await?;
-        Truncation::record_if_empty(StoredRows { control, statements, asked, table }, known.as_ref()).await
-    };
-    if !matches!(timeout(RECORD_TIMEOUT, record).await, Ok(Ok(()))) {
-        tracing::debug!(table = %table.id, "the truncation was not recorded");
-    }
+pub fn record<'a>(work: Execution<'a>, table: &'a Table) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let Execution { control, statements, asked } = work;
+        if !Truncation::is_supported(control) {
+            return;
+        }
+        let record = async {
+            let known = Truncation::read(control, table, asked.deadline).await?;
+            Truncation::record_if_empty(StoredRows { control, statements, asked, table }, known.as_ref()).await
+        };
+        if !matches!(timeout(RECORD_TIMEOUT, record).await, Ok(Ok(()))) {
+            tracing::debug!(table = %table.id, "the truncation was not recorded");
+        }
+    })
 }
 
 fn key(table: &Table) -> Bytes {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
+use raftduck_duckdb::Fault;
 use raftduck_model::table::HIDDEN_BYTES;
 use raftduck_model::{Feature, PartitionId, Table, TableId};
 use raftduck_rows::arrow_schema;
@@ -17,7 +18,6 @@ use crate::apply::decode::EncodedRows;
 use crate::apply::hidden::HiddenValues;
 use crate::apply::padding;
 use crate::apply::plan::{PlacedRows, TransactionPlan};
-use crate::fault::Fault;
 use crate::store::layout::Compaction;
 use crate::write_buffer::{Chunk, Scope};
 

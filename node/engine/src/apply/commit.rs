@@ -5,6 +5,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use raftduck_duckdb::Fault;
 use raftduck_model::{LogIndex, PartitionId};
 
 use super::{Applier, no_outcome};
@@ -15,7 +16,6 @@ use crate::apply::plan::{self, DecodedEntry, PlacedRows, StateBefore, Transactio
 use crate::apply::reply::ApplyOutcome;
 use crate::apply::rewrite::OVERTAKEN;
 use crate::apply::write;
-use crate::fault::Fault;
 use crate::store::state::Partition;
 
 impl Applier {

@@ -16,6 +16,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 use raftduck_model::{Feature, LogIndex, PartitionId, TableId};
 
 use self::backlog::{Backlog, PartitionBacklog, Policy, Sorted, Task};
@@ -23,7 +24,6 @@ use self::progress::Progress;
 use self::relocation::{Relocated, Relocation, Running};
 use self::run::Tail;
 use super::{Applier, Job};
-use crate::fault::Fault;
 use crate::store::layout::Compaction;
 use crate::store::run_layout::RunLayout;
 use crate::store::shared::Shared;

@@ -6,13 +6,12 @@
 
 use arrow::array::RecordBatch;
 use duckdb::Connection;
+use raftduck_duckdb::{Fault, insert};
 use raftduck_model::table::Projection;
 use raftduck_model::{ColumnType, SchemaVersion, Table};
 
 use crate::apply::catalog::physical_column;
-use crate::apply::insert;
 use crate::apply::padding::PADDING;
-use crate::fault::Fault;
 use crate::relation::Relation;
 
 /// The rows of a physical table with this definition. `from` is its name or what stands for it, and further clauses.

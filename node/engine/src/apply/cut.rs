@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use raftduck_duckdb::Fault;
 use raftduck_model::kv::Cut;
 use raftduck_model::{LogIndex, Split};
 
@@ -11,7 +12,6 @@ use super::divide::Divided;
 use super::keys::RememberedKey;
 use super::plan::{Advance, DecodedEntry, NewKey, TransactionPlan};
 use super::reply::ApplyOutcome;
-use crate::fault::Fault;
 use crate::store::state::LastChanges;
 use crate::system_tables;
 

@@ -10,17 +10,17 @@ use std::time::Instant;
 use arrow::array::{ArrayRef, AsArray, RecordBatch, UInt32Array, UInt64Array};
 use arrow::datatypes::{Int64Type, UInt32Type, UInt64Type};
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::insert::{FUNCTION, with_rows};
+use raftduck_duckdb::instance::BLOCK_BYTES;
 use raftduck_model::{LogIndex, Split, Table, TableId};
 use raftduck_rows::{arrow_schema, keys};
 
 use super::catalog::physical_column;
 use super::compaction::row_bytes;
-use super::insert::{FUNCTION, with_rows};
 use super::padding::{self, PADDING};
 use super::{Applier, write};
-use crate::fault::Fault;
 use crate::relation::Relation;
-use crate::store::options::BLOCK_BYTES;
 use crate::system_tables;
 use crate::write_buffer::Scope;
 

@@ -15,10 +15,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use raftduck_duckdb::Fault;
 use raftduck_model::{LogId, PartitionId, TableId};
 use serde::{Deserialize, Serialize};
-
-use crate::fault::Fault;
 
 const FILE: &str = "unapplied.json";
 /// The file with the entries that are being applied: a byte that is 1 if there are any, the length of a [`Record`], and
@@ -141,7 +140,7 @@ pub(crate) struct FailedEntries {
 impl FailedEntries {
     /// Reads what the last process recorded. If that fails, only the count of failures is lost.
     pub(crate) fn open(folder: &Path, memory_bytes: u64) -> Self {
-        let under = format!("{}, {memory_bytes} bytes of memory", crate::build());
+        let under = format!("{}, {memory_bytes} bytes of memory", raftduck_duckdb::build());
         let unreadable = |error: io::Error| {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(%error, "the record of entries that failed cannot be read");

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use raftduck_duckdb::Fault;
 use raftduck_model::kv::History;
 use raftduck_model::{PartitionId, TableId};
 
 use super::catalog::{PhysicalTable, staging_id};
 use super::{Applier, CheckpointRequest};
-use crate::fault::Fault;
 use crate::snapshot::install::{self, Installed, Progress, Step, VerifiedSnapshot};
 use crate::snapshot::manifest::Manifest;
 use crate::store::state::LastChanges;

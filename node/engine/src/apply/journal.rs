@@ -12,13 +12,13 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, BinaryArray, RecordBatch, UInt32Array, UInt64Array};
 use arrow::error::ArrowError;
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::insert::append;
 use raftduck_model::PartitionId;
 use raftduck_model::kv::Changes;
 
-use crate::apply::insert::append;
 use crate::apply::plan::{Advance, NewKey, TransactionPlan};
 use crate::apply::write::atomically;
-use crate::fault::Fault;
 use crate::system_tables::scope_bit;
 use crate::system_tables::values::{self, StoredSize, ValueLayout};
 

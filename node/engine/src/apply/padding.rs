@@ -20,9 +20,10 @@ use arrow::datatypes::{DataType, Field, Schema, UInt32Type};
 use arrow::error::ArrowError;
 use duckdb::Connection;
 use parking_lot::Mutex;
+use raftduck_duckdb::Fault;
 use raftduck_model::{Feature, PartitionId, TableId};
+use raftduck_rows::size::bytes_of;
 
-use crate::fault::Fault;
 use crate::relation::Relation;
 
 /// The most bytes that 2,048 rows take together, not counting the last one.
@@ -113,31 +114,6 @@ fn shares(rows: &RecordBatch) -> Option<Vec<usize>> {
     }
     let shares: Vec<usize> = (0..rows.num_rows()).map(|row| bytes(row..row + 1).div_ceil(SHARE).max(1)).collect();
     shares.iter().any(|shares| *shares > 1).then_some(shares)
-}
-
-/// The approximate size of the values at these positions, including those inside lists and structs.
-pub(crate) fn bytes_of(column: &dyn Array, places: Range<usize>) -> usize {
-    let within = |offsets: &[i32]| {
-        let offset = |place| offsets.get(place).copied().unwrap_or_default() as usize;
-        offset(places.start)..offset(places.end)
-    };
-    match column.data_type() {
-        DataType::Utf8 => within(column.as_string::<i32>().value_offsets()).len(),
-        DataType::Binary => within(column.as_binary::<i32>().value_offsets()).len(),
-        DataType::List(_) => {
-            let list = column.as_list::<i32>();
-            bytes_of(list.values(), within(list.value_offsets()))
-        }
-        DataType::Map(..) => bytes_of(column.as_map().entries(), within(column.as_map().value_offsets())),
-        // Padding rows would take as much.
-        DataType::FixedSizeList(item, _) if item.data_type().is_primitive() => 0,
-        DataType::FixedSizeList(_, length) => {
-            let length = *length as usize;
-            bytes_of(column.as_fixed_size_list().values(), places.start * length..places.end * length)
-        }
-        DataType::Struct(_) => column.as_struct().columns().iter().map(|field| bytes_of(field, places.clone())).sum(),
-        kind => places.len() * kind.primitive_width().unwrap_or(1),
-    }
 }
 
 #[cfg(test)]

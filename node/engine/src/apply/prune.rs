@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use raftduck_duckdb::Fault;
 use raftduck_model::{LogIndex, PartitionId};
 
 use crate::apply::keys::KeyScope;
 use crate::apply::{Applier, write};
-use crate::fault::Fault;
 use crate::store::shared::Shared;
 use crate::system_tables;
 use crate::system_tables::values::{self, StoredSize, ValueLayout};

@@ -6,6 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 use raftduck_model::PartitionId;
 use tokio::sync::oneshot;
 
@@ -14,7 +15,6 @@ use super::{Applier, CheckpointRequest, Job};
 use crate::apply::catalog::Catalog;
 use crate::apply::schema_change;
 use crate::apply::sweep::Sweep;
-use crate::fault::Fault;
 use crate::relation::Relation;
 use crate::store::shared::Shared;
 use crate::system_tables;

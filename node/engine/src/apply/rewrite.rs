@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::instance::BLOCK_BYTES;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{LogIndex, PartitionId, RowIds, Table, TableId};
 use raftduck_txn::Effect;
@@ -28,9 +30,7 @@ use crate::apply::catalog::PhysicalTable;
 use crate::apply::decode::{Action, RowChange};
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
-use crate::fault::Fault;
 use crate::past;
-use crate::store::options::BLOCK_BYTES;
 use crate::write_buffer::Scope;
 
 pub(super) const OVERTAKEN: &str = "rows that this entry deletes no longer exist, or have changed";

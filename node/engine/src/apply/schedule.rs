@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::mem::take;
 use std::sync::Arc;
 
+use raftduck_duckdb::Fault;
 use raftduck_model::ledger::LedgerOp;
 use raftduck_model::{
     Append, Command, CommandBody, KeyDigest, LogId, LogTime, OnConflict, PartitionId, Payload, Rewrite, Split, Table,
@@ -18,7 +19,6 @@ use crate::apply::decode::{self, Action, RowChange};
 use crate::apply::entry::{EngineEntry, OnApplied, answer};
 use crate::apply::plan::DecodedEntry;
 use crate::apply::reply::ApplyOutcome;
-use crate::fault::Fault;
 use crate::write_buffer::Scope;
 
 /// The limits of the rewrites in a transaction. Their primary keys are all in memory.

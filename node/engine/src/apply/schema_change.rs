@@ -4,16 +4,17 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::fault::is_volume_full;
+use raftduck_duckdb::instance::{BLOCK_BYTES, WholeBlocks};
+use raftduck_duckdb::scratch::literal;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{Column, PartitionId, SchemaVersion, Table, TableId};
 
 use crate::apply::catalog::{Catalog, PhysicalTable, column_weight, physical_column};
 use crate::apply::conversion;
-use crate::fault::{Fault, is_volume_full};
 use crate::relation::Relation;
-use crate::scratch::literal;
-use crate::store::instance::WholeBlocks;
-use crate::store::options::{BLOCK_BYTES, row_group_rows};
+use crate::store::options::row_group_rows;
 use crate::system_tables;
 
 /// The memory that DuckDB takes for each field of an added column, per row. A long default takes more.

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arrow::array::RecordBatch;
+use raftduck_duckdb::Fault;
 use raftduck_model::{PartitionId, TableId};
 
 use super::catalog::staging_id;
 use super::sweep::Sweep;
 use super::{Applier, schema_change, write};
-use crate::fault::Fault;
 use crate::past;
 use crate::relation::Relation;
 use crate::snapshot::folder::TemporaryFolder;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
 use arrow::datatypes::{Field, Schema};
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::insert::{FUNCTION, local_fault, with_rows};
 use raftduck_model::{Slot, Stamp, Table};
 
 use crate::apply::catalog::physical_column;
 use crate::apply::conflicts::RowId;
-use crate::apply::insert::{FUNCTION, local_fault, with_rows};
-use crate::fault::Fault;
 use crate::past;
 
 /// For each of these keys, the row that has it.

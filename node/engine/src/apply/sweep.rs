@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::instance::BLOCK_BYTES;
 use raftduck_model::{PartitionId, Stamp, TableId};
 use raftduck_txn::Span;
 
@@ -19,10 +21,8 @@ use super::Applier;
 use crate::apply::aliases::Aliases;
 use crate::apply::catalog::Catalog;
 use crate::apply::write;
-use crate::fault::Fault;
 use crate::query::snapshot::is_in;
 use crate::relation::Relation;
-use crate::store::options::BLOCK_BYTES;
 use crate::store::shared::Shared;
 
 /// The number of row ids that the first DELETE covers, and the least that any covers. If queries run all the time,

@@ -2,13 +2,13 @@
 
 use duckdb::Connection;
 use parking_lot::{Mutex, MutexGuard};
+use raftduck_duckdb::Fault;
 
 use super::Applier;
 use crate::apply::catalog::Catalog;
 use crate::apply::failed_entries::Attempt;
 use crate::apply::journal::Journal;
 use crate::apply::plan::DecodedEntry;
-use crate::fault::Fault;
 
 impl Applier {
     /// Writes a transaction for these entries like [`Self::write_with_lock`]. Meanwhile, the entries are recorded on

@@ -4,6 +4,7 @@ use std::slice;
 use std::sync::Arc;
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 use raftduck_model::ledger::TxnId;
 use raftduck_model::{PartitionId, Stamp, TableId};
 use raftduck_txn::{Effect, Span};
@@ -13,7 +14,6 @@ use super::sweep::Sweep;
 use super::{Applier, no_outcome};
 use crate::apply::plan::DecodedEntry;
 use crate::apply::reply::ApplyOutcome;
-use crate::fault::Fault;
 use crate::past;
 use crate::query::snapshot::is_in;
 use crate::write_buffer::Scope;

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::compute::concat;
 use arrow::datatypes::SchemaRef;
-use arrow::error::ArrowError;
 use duckdb::Connection;
+use raftduck_duckdb::fault::catch_panic;
+use raftduck_duckdb::{Fault, transaction};
 use raftduck_model::table::{HIDDEN_BYTES, HIDDEN_COLUMNS};
 use raftduck_model::{PartitionId, Table};
 use raftduck_rows::arrow_schema;
@@ -17,22 +18,13 @@ use crate::apply::catalog::{Catalog, PhysicalTable, physical_columns};
 use crate::apply::conversion;
 use crate::apply::hidden::HiddenValues;
 use crate::apply::plan::{PlacedRows, TransactionPlan};
-use crate::fault::{Fault, catch_panic};
 use crate::relation::Relation;
-use crate::transaction;
 
 /// How many bytes of rows are unpacked at once. A larger part is unpacked alone.
 const UNPACKED_BYTES: usize = 8 << 20;
 /// How many rows of a partition stay together. A scan of other partitions skips whole vectors of 2,048 rows, and a row
 /// group has room for 15 such runs.
 const RUN_ROWS: u64 = 8_192;
-
-impl From<ArrowError> for Fault {
-    /// Arrays that do not fit together are a fault of the data, so every replica gets the same error.
-    fn from(error: ArrowError) -> Self {
-        Self::Statement(format!("Conversion Error: {error}"))
-    }
-}
 
 /// Inserts the plan's rows in the current transaction.
 pub(crate) fn insert(connection: &Connection, catalog: &Catalog, plan: &TransactionPlan) -> Result<(), Fault> {

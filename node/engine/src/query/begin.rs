@@ -9,20 +9,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use duckdb::Connection;
+use raftduck_duckdb::instance::Connector;
+use raftduck_duckdb::running::{Query, RegisteredQuery};
+use raftduck_duckdb::{Fault, QueryError, transaction};
 use raftduck_model::{LogIndex, PartitionId};
 
-use crate::error::QueryError;
-use crate::fault::Fault;
+use crate::ResultInfo;
 use crate::query::changes::Changes;
-use crate::query::running::{Query, RegisteredQuery};
 use crate::query::session::{IdleSessions, QuerySession, Views};
 use crate::query::slots::Slot;
 use crate::query::snapshot::Filter;
 use crate::query::spec::QuerySpec;
 use crate::query::view::Shown;
-use crate::store::instance::Connector;
 use crate::store::shared::Shared;
-use crate::{ResultInfo, transaction};
 
 /// A query whose transaction has begun, and the state that the transaction sees.
 pub(crate) struct StartedQuery {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::arrow_scan::ArrowScan;
 use raftduck_model::{LogIndex, PartitionId, Table, TableId};
 use raftduck_rows::arrow_schema;
 
 use crate::apply::catalog::physical_columns;
-use crate::arrow_scan::ArrowScan;
-use crate::fault::Fault;
 use crate::write_buffer::WriteBuffer;
 
 /// The `rowid` of all buffered rows: above those in the file, where they will be.

@@ -10,26 +10,23 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
+use raftduck_duckdb::arrow_result::prepare_stored;
+use raftduck_duckdb::instance::Connector;
+use raftduck_duckdb::running::{Query, RunningQueries};
+use raftduck_duckdb::sql::{check_one_select, quoted};
+use raftduck_duckdb::{Fault, QueryError, nice, scanned, transaction};
 use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
 use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
 use raftduck_txn::Visibility;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::arrow_result::prepare_stored;
 use super::buffered::BufferedRows;
-use super::running::{Query, RunningQueries};
 use super::session::Views;
 use super::spec::QuerySpec;
-use super::{
-    MAX_WAITING_BATCHES, Message, QueryStream, ResultInfo, ResultSender, begin, end_error, run, scanned, view,
-};
+use super::{MAX_WAITING_BATCHES, Message, QueryStream, ResultInfo, ResultSender, begin, end_error, run};
 use crate::apply::conversion;
-use crate::error::QueryError;
-use crate::fault::Fault;
 use crate::store::changed_keys::KeyCopy;
-use crate::store::instance::Connector;
 use crate::store::shared::Shared;
-use crate::{nice, transaction};
 
 /// How often an idle transaction checks whether it has to end.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -141,7 +138,7 @@ fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Stat
         let unread_budget = Arc::new(Semaphore::new(0));
         let output = ResultSender { sender, query: Arc::clone(query), unread_budget, has_unreserved: Cell::new(false) };
         let spec = QuerySpec::new(sql, Vec::new(), Duration::ZERO);
-        let checked = view::check_one_select(connection, &spec.sql);
+        let checked = check_one_select(connection, &spec.sql);
         let prepared = checked.and_then(|_| Ok(prepare_stored(connection, &spec.sql)?));
         if let Err(error) =
             prepared.and_then(|prepared| run(connection, prepared, &spec, ResultInfo::default(), &[], &output))
@@ -168,7 +165,7 @@ impl PinnedRead {
         let rows = conversion::stored_rows(&table.at(stored), format!("{from} AND ({condition})"));
         let Projection { values, from } = table.convert(stored, rows, &HIDDEN_COLUMNS);
         let named = values.iter().zip(&table.columns);
-        let named: Vec<_> = named.map(|(value, column)| format!("{value} AS {}", view::quoted(&column.name))).collect();
+        let named: Vec<_> = named.map(|(value, column)| format!("{value} AS {}", quoted(&column.name))).collect();
         self.run(format!("SELECT {}, {} FROM {from}", named.join(", "), HIDDEN_COLUMNS.join(", "))).await
     }
 

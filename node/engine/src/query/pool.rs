@@ -14,10 +14,9 @@ use std::thread::{self, JoinHandle, Thread};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use raftduck_duckdb::fault::panic_text;
+use raftduck_duckdb::nice::{self, LONG_QUERY, Priority};
 use rustix::process::Pid;
-
-use crate::fault::panic_text;
-use crate::nice::{self, LONG_QUERY, Priority};
 
 type Job = Box<dyn FnOnce() + Send>;
 type Jobs = Arc<Mutex<Queue>>;

@@ -10,23 +10,23 @@ use std::sync::Arc;
 
 use duckdb::Connection;
 use parking_lot::Mutex;
+use raftduck_duckdb::arrow_scan::ArrowScan;
+use raftduck_duckdb::given;
+use raftduck_duckdb::instance::Connector;
+use raftduck_duckdb::running::Query;
+use raftduck_duckdb::time_zone::ConnectionZone;
+use raftduck_duckdb::{Fault, QueryTable, scanned, transaction};
 use raftduck_model::{PartitionId, SchemaVersion, Table, TableId};
 
 use crate::apply::aliases::Aliases;
-use crate::arrow_scan::ArrowScan;
-use crate::fault::Fault;
+use crate::past;
 use crate::query::buffered::{self, BufferedRows};
 use crate::query::changes::Changes;
-use crate::query::given::{self, QueryTable};
-use crate::query::running::Query;
 use crate::query::snapshot::Filter;
 use crate::query::spec::QuerySpec;
 use crate::query::unapplied::UnappliedRows;
+use crate::query::view;
 use crate::query::view::{STORED_COLUMNS, Shown};
-use crate::query::{scanned, view};
-use crate::store::instance::Connector;
-use crate::time_zone::ConnectionZone;
-use crate::{past, transaction};
 
 /// Tables that were sent with earlier queries may take this fraction of one query's memory: a fourth.
 const GIVEN_FRACTION: u64 = 4;

@@ -6,13 +6,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raftduck_duckdb::running::RunningQueries;
+use raftduck_duckdb::{FairQueue, QueryError, QueuePermit};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
-use crate::error::QueryError;
-use crate::query::fair_queue::{FairQueue, QueuePermit};
 use crate::query::pool::ThreadPool;
-use crate::query::running::RunningQueries;
 use crate::query::session::IdleSessions;
 use crate::store::options::StoreOptions;
 

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftduck_duckdb::QueryTable;
 use raftduck_model::{CommittedAppend, PartitionId, Table, TableId};
 use raftduck_txn::{TableSnapshot, Visibility};
-
-use crate::query::given::QueryTable;
 
 /// A query to a store, with its limits.
 #[derive(Clone, Debug)]

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::appendable::PIECE;
+use raftduck_duckdb::arrow_scan::ArrowScan;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{CommittedAppend, LogIndex, Part, PartitionId, Table};
 use raftduck_rows::{arrow_schema, batch};
 
-use crate::apply::appendable::PIECE;
 use crate::apply::hidden::HiddenValues;
-use crate::arrow_scan::ArrowScan;
-use crate::fault::Fault;
 
 /// Such rows of one table, with the hidden columns if its definition ends in them.
 pub(crate) struct UnappliedRows {

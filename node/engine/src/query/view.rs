@@ -3,14 +3,13 @@
 use std::collections::{BTreeSet, HashMap};
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::sql::quoted;
 use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
 use raftduck_model::time_travel::CHANGE_COLUMNS;
 use raftduck_model::{Column, PartitionId, SchemaVersion, Table};
-use serde_json::Value;
 
 use crate::apply::{conversion, padding};
-use crate::error::QueryError;
-use crate::fault::Fault;
 
 /// A join that excludes rows with a tombstone. With a condition instead, DuckDB would copy the table.
 pub(crate) const WITHOUT_TOMBSTONE: &str =
@@ -56,26 +55,6 @@ impl Shown {
     }
 }
 
-/// Refuses a text that is not exactly one SELECT. `duckdb`'s `prepare` would run all but the last of several
-/// statements. Returns its syntax tree as JSON.
-pub(crate) fn check_one_select(connection: &Connection, sql: &str) -> Result<String, QueryError> {
-    let json: String = connection
-        .query_row("SELECT json_serialize_sql(?)", [sql], |row| row.get(0))
-        .map_err(|error| QueryError::Statement(error.to_string()))?;
-    // Only the outermost fields matter, so the statements remain unparsed text, however deeply they nest.
-    let tree: HashMap<String, Box<serde_json::value::RawValue>> =
-        serde_json::from_str(&json).map_err(|error| QueryError::NotOneSelect(error.to_string()))?;
-    let field = |name: &str| tree.get(name).map(|value| value.get()).unwrap_or_default();
-    if field("error") != "false" {
-        let message: Value = serde_json::from_str(field("error_message")).unwrap_or_default();
-        return Err(QueryError::NotOneSelect(message.as_str().unwrap_or("it cannot be parsed").to_owned()));
-    }
-    match serde_json::from_str::<Vec<&serde_json::value::RawValue>>(field("statements")) {
-        Ok(statements) if statements.len() == 1 => Ok(json),
-        _ => Err(QueryError::NotOneSelect("there are none or several".into())),
-    }
-}
-
 /// Creates the view of a table on a connection.
 pub(crate) fn create(connection: &Connection, table: &Table, select: &str) -> Result<(), Fault> {
     Ok(connection.execute_batch(&format!("CREATE TEMP VIEW {} AS {select}", quoted(&table.name)))?)
@@ -110,21 +89,6 @@ pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, String)>) -> 
 pub(crate) fn visible_rows(shown: &Shown, has_tombstones: bool) -> String {
     let join = if has_tombstones { WITHOUT_TOMBSTONE } else { "" };
     format!("{join} WHERE {} AND {PLAN_ONCE}", shown.condition())
-}
-
-/// Creates empty temporary tables, for a DuckDB that does not have the physical ones.
-pub(crate) fn create_empty(connection: &Connection, tables: &[Table]) -> Result<(), Fault> {
-    for table in tables {
-        connection.execute_batch(&format!("CREATE TEMP TABLE {}", definition(table)))?;
-    }
-    Ok(())
-}
-
-/// `"name" ("column" TYPE, …)`.
-pub(crate) fn definition(table: &Table) -> String {
-    let column = |column: &Column| format!("{} {}", quoted(&column.name), column.kind);
-    let columns: Vec<String> = table.columns.iter().map(column).collect();
-    format!("{} ({})", quoted(&table.name), columns.join(", "))
 }
 
 /// The number of user columns of each physical table, by its name.
@@ -172,8 +136,4 @@ fn ranges_of(partitions: &[PartitionId]) -> Vec<(u32, u32)> {
         }
     }
     ranges
-}
-
-pub(crate) fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }

@@ -9,6 +9,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::instance::Connector;
+use raftduck_duckdb::nice::Priority;
+use raftduck_duckdb::running::{EndReason, Query};
 use raftduck_model::{LogId, PartitionId, Table};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -18,13 +22,9 @@ use super::manifest::Manifest;
 use super::piece::PieceKind;
 use super::source;
 use super::writer::{ExportError, FileKind, Outlet, Writer, encode_manifest, export_error, io_at};
-use crate::fault::Fault;
-use crate::nice::Priority;
 use crate::query::pool::ThreadPool;
-use crate::query::running::{EndReason, Query};
 use crate::query::view;
 use crate::relation::Relation;
-use crate::store::instance::Connector;
 use crate::store::opening::recreate_folder;
 use crate::store::shared::Shared;
 use crate::store::state::Applied;

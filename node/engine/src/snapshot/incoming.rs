@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use arrow::array::RecordBatch;
 use parking_lot::Mutex;
+use raftduck_duckdb::Fault;
 use raftduck_model::{PartitionId, TableId};
 
 use super::folder::TemporaryFolder;
@@ -15,7 +16,6 @@ use super::inventory::Differences;
 use super::manifest::{DataFile, Manifest};
 use super::parquet::Parquet;
 use super::piece::Piece;
-use crate::fault::Fault;
 use crate::relation::Relation;
 
 pub(crate) struct Incoming {

@@ -6,10 +6,10 @@ use std::ops::Range;
 use arrow::array::AsArray;
 use arrow::datatypes::{UInt32Type, UInt64Type};
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::fault::Fault;
 use crate::relation::Relation;
 
 /// A relation is divided into about so many ranges, of at least about so many rows.

@@ -7,14 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::{BufMut, Bytes};
+use raftduck_duckdb::Fault;
 use raftduck_model::codec::{DecodeError, Reader, Write};
 use raftduck_model::{Feature, LogId, LogTime, PartitionId, SchemaVersion, Table, TableId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::relation::Relation;
-
-use crate::fault::Fault;
 
 pub(crate) const FILE: &str = "manifest";
 /// The size limit of a manifest. Thousands of versions of the widest table fit.
@@ -146,7 +145,7 @@ impl Manifest {
         out.put_bytes_with_length(&self.membership);
         out.put_u32_le(self.versions.len() as u32);
         for table in self.every_version(level) {
-            out.put_bytes_with_length(serde_json::to_string(&table)?.as_bytes());
+            out.put_bytes_with_length(table.to_json()?.as_bytes());
         }
         out.put_u32_le(self.files.len() as u32);
         for file in &self.files {
@@ -193,7 +192,7 @@ impl Manifest {
         let membership = input.bytes("membership")?;
         let (mut tables, mut versions) = (BTreeMap::new(), BTreeSet::new());
         for _ in 0..input.count("tables", 4)? {
-            let table: Table = serde_json::from_str(&input.text("table")?)
+            let table = Table::from_json(input.text("table")?.as_bytes())
                 .map_err(|_| DecodeError::Invalid("a table's definition is damaged"))?;
             versions.insert((table.id, table.version));
             table.join(&mut tables);

@@ -8,12 +8,10 @@ use std::path::Path;
 
 use arrow::array::RecordBatch;
 use duckdb::Connection;
+use raftduck_duckdb::instance::{self, InstanceLimits};
+use raftduck_duckdb::sql;
+use raftduck_duckdb::{Fault, appendable};
 use raftduck_model::ColumnType;
-
-use crate::apply::appendable;
-use crate::fault::Fault;
-use crate::query::view;
-use crate::store::instance::{self, InstanceLimits};
 
 /// The size of one file's rows in Arrow format. A Parquet writer holds a whole row group in memory, so files are
 /// limited by bytes and not by rows.
@@ -38,7 +36,7 @@ impl Parquet {
 
     /// Writes the batches to one file. They have these columns, in the types that DuckDB returns.
     pub(crate) fn write(&self, path: &Path, columns: &[FileColumn], batches: Vec<RecordBatch>) -> Result<(), Fault> {
-        let declare = |column: &FileColumn| format!("{} {}", view::quoted(&column.name), stored_type(&column.kind));
+        let declare = |column: &FileColumn| format!("{} {}", sql::quoted(&column.name), stored_type(&column.kind));
         let columns: Vec<_> = columns.iter().map(declare).collect();
         self.0.execute_batch(&format!("CREATE OR REPLACE TABLE rows ({})", columns.join(", ")))?;
         let mut appender = self.0.appender("rows")?;

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::running::{Query, RegisteredQuery};
 use raftduck_model::PartitionId;
 
 use super::incoming::Incoming;
 use super::inventory::{Inventory, Rows};
 use crate::apply::catalog::staging_id;
-use crate::fault::Fault;
-use crate::query::running::{Query, RegisteredQuery};
 use crate::relation::Relation;
 use crate::store::shared::Shared;
 use crate::system_tables::values::ValueLayout;

@@ -8,8 +8,11 @@ use std::{fs, io};
 use arrow::array::{ArrayRef, BinaryArray, RecordBatch, UInt64Array};
 use bytes::Bytes;
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::running::EndReason;
 use raftduck_model::kv::VersionedValue;
 use raftduck_model::{ColumnType, PartitionId, Table};
+use raftduck_rows::size::bytes_of;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{self};
 
@@ -18,10 +21,7 @@ use super::manifest::{self, Content, DataFile, Manifest};
 use super::parquet::{FILE_BYTES, FileColumn, Parquet};
 use super::piece::{END_FILE, Piece, PieceKind};
 use crate::apply::catalog::physical_column;
-use crate::apply::padding;
 use crate::error::StoreHalted;
-use crate::fault::Fault;
-use crate::query::running::EndReason;
 use crate::relation::Relation;
 use crate::system_tables;
 
@@ -278,7 +278,7 @@ fn split(batch: RecordBatch) -> Vec<(RecordBatch, usize)> {
 
 fn split_in_half(batch: RecordBatch) -> Vec<(RecordBatch, usize)> {
     let rows = batch.num_rows();
-    let bytes = batch.columns().iter().map(|column| padding::bytes_of(column, 0..rows)).sum();
+    let bytes = batch.columns().iter().map(|column| bytes_of(column, 0..rows)).sum();
     if rows < 2 || bytes <= FILE_BYTES {
         return vec![(batch, bytes)];
     }

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use duckdb::Connection;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::running::{EndReason, RunningQueries};
 
 use crate::apply::catalog::LIST_WEIGHT;
-use crate::fault::Fault;
-use crate::query::running::{EndReason, RunningQueries};
 use crate::store::options::row_group_rows;
 
 /// The format of the file. A later DuckDB would default to its own, which the release before could not open after a

@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 
 use crate::apply::journal::Journal;
-use crate::fault::Fault;
 use crate::store::memory::CACHED_BLOCKS;
 use crate::store::shared::Shared;
 

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, MappedMutexGuard, Mutex, MutexGuard};
+use raftduck_duckdb::Fault;
 use rustix::fs::statvfs;
 use tokio::sync::watch;
 
 use crate::apply::journal::Journal;
 use crate::error::CheckpointError;
-use crate::fault::Fault;
 use crate::store::options::StoreOptions;
 
 /// How often a transaction checks whether a checkpoint has begun. A checkpoint needs a sync to begin.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::nice::{self, Priority};
 use raftduck_model::PartitionId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Store;
 use super::shared::Shared;
 use crate::apply::Applier;
-use crate::fault::Fault;
-use crate::nice::{self, Priority};
 use crate::snapshot::export::{self, Receiver};
 use crate::snapshot::folder::TemporaryFolder;
 use crate::snapshot::incoming::{Incoming, Plan};

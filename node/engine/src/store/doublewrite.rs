@@ -12,10 +12,9 @@ use std::path::{Path, PathBuf};
 
 use duckdb::Connection;
 use parking_lot::Mutex;
+use raftduck_duckdb::Fault;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use xxhash_rust::xxh3::Xxh3Default;
-
-use crate::fault::Fault;
 
 /// The file begins with its main header and two database headers, of which each checkpoint writes one. The blocks
 /// follow (`storage_info.hpp`).

@@ -5,14 +5,14 @@ use std::io;
 use std::path::Path;
 
 use duckdb::Connection;
+use raftduck_duckdb::instance::{self, InstanceLimits};
+use raftduck_duckdb::{Fault, nice};
 use raftduck_model::kv::{self, Changes, KeyValues};
 use raftduck_model::{PartitionId, Stamp, Table, TableId};
 
-use crate::fault::Fault;
-use crate::store::instance::{self, InstanceLimits};
 use crate::store::opening::{self, FILE, OpenError};
 use crate::store::state::Applied;
-use crate::{nice, system_tables};
+use crate::system_tables;
 
 /// The most memory that this takes, in bytes.
 const MEMORY_BYTES: u64 = 512 << 20;

@@ -13,11 +13,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::instance::BLOCK_BYTES;
 use raftduck_model::{Feature, TableId};
 
-use crate::fault::Fault;
 use crate::store::attachment::QueryPause;
-use crate::store::options::{BLOCK_BYTES, row_group_rows};
+use crate::store::options::row_group_rows;
 use crate::store::shared::Shared;
 
 /// How often a transaction that ran out of memory is retried, and the pause before each retry. Interrupted queries free

@@ -7,24 +7,24 @@ use std::sync::Arc;
 use std::{fs, io, thread};
 
 use duckdb::Connection;
+use raftduck_duckdb::instance::{self, InstanceLimits};
+use raftduck_duckdb::nice::{self, Priority};
+use raftduck_duckdb::{Fault, resources};
 use raftduck_model::{PartitionId, Stamp, TableId};
 
 use crate::apply::aliases::Aliases;
 use crate::apply::catalog::{Catalog, KnownSchemas, staging_id};
 use crate::apply::keys::KeyIndex;
 use crate::apply::schema_change;
-use crate::fault::Fault;
-use crate::nice::{self, Priority};
 use crate::query::view;
 use crate::relation::Relation;
 use crate::store::attachment::Attachment;
 use crate::store::doublewrite::{self, Doublewrite};
-use crate::store::instance::{self, InstanceLimits};
 use crate::store::options::StoreOptions;
 use crate::store::state::{Applied, Partition, with_ledger};
 use crate::store::{checkpoint_marker, damage};
 use crate::system_tables::values::StoredSize;
-use crate::{past, resources, system_tables};
+use crate::{past, system_tables};
 
 pub(crate) const FILE: &str = "store.duckdb";
 

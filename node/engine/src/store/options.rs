@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftduck_duckdb::{resources, system_memory};
 use raftduck_model::limits;
 use raftduck_model::meta::LEVEL;
 
 use crate::store::layout::Compaction;
-use crate::{resources, system_memory};
 
 /// The most bytes of entries that are taken from the queue at once.
 pub const MAX_GATHER_BYTES: usize = 32 << 20;
@@ -139,11 +139,6 @@ const VECTOR_ROWS: usize = 2_048;
 /// Measured with three million rows of seven columns. Compared with DuckDB's default of 122,880, checkpoints take a
 /// tenth of the time, loading takes 0.6 of it, and queries take the same.
 const MOST_ROWS: usize = 32_768;
-/// The memory that a row group takes if its rows are of several transactions or partly deleted. If all of it changes,
-/// it takes twice as much.
-pub(crate) const BLOCK_BYTES: u64 = 256 << 10;
-/// DuckDB's default for `initial_column_segment_size`.
-pub(crate) const SEGMENT_BYTES: u64 = 2 << 10;
 
 /// The number of rows in a full row group: as many rows of the widest table as fit an eighth of the memory.
 ///

@@ -7,6 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use duckdb::Connection;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::running::RunningQueries;
 use raftduck_model::{LogThrottle, PartitionId, Table, TableId};
 
 use crate::apply::aliases::Aliases;
@@ -15,9 +17,6 @@ use crate::apply::failed_entries::FailedEntries;
 use crate::apply::waiters::Waiters;
 use crate::apply::write;
 use crate::error::StoreHalted;
-use crate::fault::Fault;
-use crate::query::running::RunningQueries;
-use crate::scratch::trial::TableValidator;
 use crate::snapshot::incoming::Incoming;
 use crate::store::attachment::Attachment;
 use crate::store::checkpoints::Checkpoints;
@@ -30,6 +29,7 @@ use crate::store::run_layout::RunLayout;
 use crate::store::state::Partitions;
 use crate::store::stats::EngineStats;
 use crate::store::vacuum::VacuumBacklog;
+use crate::trial::TableValidator;
 use crate::write_buffer::WriteBuffer;
 
 /// What all threads of a store share.

@@ -6,9 +6,9 @@ use std::time::Duration;
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::Int64Type;
 use parking_lot::Mutex;
+use raftduck_duckdb::QueryError;
 use raftduck_model::{ColumnId, LogIndex, PartitionId, TableId};
 
-use crate::error::QueryError;
 use crate::query::spec::QuerySpec;
 use crate::store::Store;
 

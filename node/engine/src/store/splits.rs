@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use raftduck_duckdb::Fault;
 use raftduck_model::Split;
 use tokio::time::sleep;
 
 use super::Store;
 use crate::apply::divide::Divided;
-use crate::fault::Fault;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -15,10 +15,9 @@ use arrow::datatypes::{UInt32Type, UInt64Type};
 use arrow::error::ArrowError;
 use bytes::Bytes;
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 use raftduck_model::kv::{Changes, KeyValues};
 use raftduck_model::{Feature, LogIndex, PartitionId};
-
-use crate::fault::Fault;
 
 /// The most that a row has of a value. DuckDB works on up to 32 MiB of such rows at a time.
 const PIECE_BYTES: usize = 16 << 10;

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{UInt32Type, UInt64Type};
 use duckdb::Connection;
+use raftduck_duckdb::{Fault, insert};
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{LogId, PartitionId, Table};
 use raftduck_rows::batch::value_bytes;
@@ -14,9 +15,7 @@ use super::partition::{NextRun, RunLimits};
 use super::{Flushed, FlushedRun, Scope, sort};
 use crate::apply::conflicts::RowId;
 use crate::apply::failed_entries::Attempt;
-use crate::apply::insert;
 use crate::apply::journal::Journal;
-use crate::fault::Fault;
 use crate::store::shared::Shared;
 
 /// A shorter run is left to compaction. A scan of other partitions skips the vectors of a quarter of a row group, but a

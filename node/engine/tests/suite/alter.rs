@@ -1,6 +1,7 @@
 //! Partitions of one store learn of changed columns at their own pace.
 
-use raftduck_engine::{QueryError, Store};
+use raftduck_duckdb::QueryError;
+use raftduck_engine::Store;
 use raftduck_model::catalog::TableChange;
 use raftduck_model::table::{ColumnChange, Conversion};
 use raftduck_model::{ColumnType, PartitionId, Table};

@@ -1,16 +1,15 @@
 //! Levels decide which releases can work on a cluster together, and how far a cluster can be downgraded.
 //!
-//! A release can read and write the formats of its own level and of the previous one, and uses those of the cluster's
-//! level. So the stores can be upgraded to a release of the next level one by one, and downgraded again, until the
-//! cluster's level is raised.
+//! A release reads and writes the formats of all levels up to its own, and uses those of the cluster's level. So the
+//! stores can be upgraded one by one, and downgraded again, until the cluster's level is raised.
 
 use crate::feature::Feature;
 use crate::ids::StoreId;
 use crate::meta::{Meta, MetaError, MetaReply, StoreInfo};
 use crate::stamp::Stamp;
 
-/// This build's level: the newest formats that it can write on disk and on the wire. If you raise it, keep the previous
-/// level working.
+/// This build's level: the newest formats that it can write on disk and on the wire. If you raise it, keep all earlier
+/// levels working.
 pub const LEVEL: u32 = 9;
 
 /// The default level of a store, if none is recorded.

@@ -1,5 +1,6 @@
 //! The call Meta: a command to the meta group, if this store leads it.
 
+use raftduck_model::meta::MetaCommand;
 use raftduck_wire::proto::store::meta_response::Outcome;
 use raftduck_wire::proto::store::{MetaRequest, MetaResponse};
 use serde::Serialize;
@@ -14,7 +15,7 @@ use crate::meta::MetaHereError;
 /// If the command cannot be parsed.
 pub(crate) async fn meta(member: &Member, request: MetaRequest) -> Result<MetaResponse, Status> {
     let command =
-        serde_json::from_slice(&request.command).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        MetaCommand::from_json(&request.command).map_err(|error| Status::invalid_argument(error.to_string()))?;
     let outcome = match member.meta_here(&command).await {
         Ok(Ok(reply)) => Some(Outcome::Reply(encode(&reply)?)),
         Ok(Err(error)) => Some(Outcome::Error(encode(&error)?)),

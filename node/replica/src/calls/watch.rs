@@ -110,7 +110,7 @@ fn text_of(member: &Member, meta: &Arc<Meta>) -> serde_json::Result<Bytes> {
     {
         return Ok(text.clone());
     }
-    let text = Bytes::from(serde_json::to_vec(&**meta)?);
+    let text = Bytes::from(meta.to_json()?);
     *told = Some((meta.clone(), text.clone()));
     Ok(text)
 }

@@ -92,7 +92,7 @@ impl MetaMachine {
                 Payload::Command(command) => {
                     self.check_level(&state.meta)?;
                     // An unknown command halts the replica: skipping it would make replicas differ.
-                    let command: MetaCommand = serde_json::from_slice(&command).map_err(invalid)?;
+                    let command = MetaCommand::from_json(&command).map_err(invalid)?;
                     serde_json::to_vec(&state.meta.apply(command))?.into()
                 }
             };
@@ -130,7 +130,7 @@ pub fn publish(published: &watch::Sender<Arc<Meta>>, meta: &Meta) {
 
 /// Encodes a command for the meta group's log.
 pub fn encode_command(command: &MetaCommand) -> io::Result<Bytes> {
-    Ok(serde_json::to_vec(command)?.into())
+    Ok(command.to_json()?.into())
 }
 
 fn invalid(error: impl Into<Box<dyn Error + Send + Sync>>) -> io::Error {

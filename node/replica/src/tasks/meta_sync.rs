@@ -65,7 +65,7 @@ async fn follow(member: &Member, store: StoreId) {
         if update.meta.is_empty() {
             continue;
         }
-        match serde_json::from_slice(&update.meta) {
+        match Meta::from_json(&update.meta) {
             Ok(meta) => member.learn_meta(&meta),
             Err(error) => tracing::warn!(%store, %error, "a store sent a cluster state that cannot be read"),
         }

@@ -12,7 +12,7 @@ use raftduck_wire::proto::store::{AppendRequest, AppendResponse, RowsPart};
 use raftduck_wire::rope::grpc::append_request;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::calls;
+use crate::calls::append::append;
 use crate::member::Member;
 
 /// A frozen leader never answers, and its groups soon elect others.
@@ -85,7 +85,7 @@ fn send(
     let request = AppendRequest { parts, timeout_ms, admit_ms: 0 };
     Box::pin(async move {
         if store == member.store {
-            return Some(calls::append(member, request).await);
+            return Some(Box::pin(append(member, request)).await);
         }
         let connection = member.directory.connection(store).ok()?;
         match connection.call(multiplex::Call::Append(request.clone())).await.ok()? {

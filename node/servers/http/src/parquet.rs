@@ -3,8 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use raftduck_control::caller::Reservation;
 use raftduck_control::{Code, Problem};
-use raftduck_engine::resources::Machine;
-use raftduck_engine::{ParquetFile, ProcessError, ProcessLimits, program};
+use raftduck_duckdb::resources::Machine;
+use raftduck_duckdb::{ParquetFile, ProcessError, ProcessLimits, program};
 use raftduck_model::limits::INFLATED_BODY_BYTES;
 use tokio::time::Instant;
 

@@ -18,7 +18,7 @@ use crate::tree::Tree;
 /// alias twice.)
 const MAX_ADDED: u64 = 20_000;
 /// The maximum nesting depth of queries, joins and WITH clauses that use each other. Each level takes up to 15 KB of
-/// stack, see `raftduck_engine`'s `STATEMENT_STACK_BYTES`.
+/// stack, see `raftduck_duckdb`'s `STATEMENT_STACK_BYTES`.
 const MAX_DEPTH: u64 = 250;
 
 /// Refuses a statement that the binder would expand too much.

@@ -20,6 +20,7 @@ fn joined(parts: usize) -> String {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "measures the stack: cargo xtask optimised")]
 fn the_deepest_statement_takes_half_of_a_threads_stack() {
     assert!(matches!(Tree::parse(&joined(600)), Err(TreeError::Deep)));
     let work = || {
@@ -46,6 +47,7 @@ fn the_deepest_statement_takes_half_of_a_threads_stack() {
 
 /// This copies expressions, which takes more stack than reading them.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "measures the stack: cargo xtask optimised")]
 fn the_deepest_statements_can_be_split_on_a_threads_stack() {
     let work = || {
         let deep = Tree::parse(&joined(490)).unwrap();

@@ -10,7 +10,7 @@ use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use arrow::ipc::reader::{FileReader, StreamReader};
 use arrow::row::{RowConverter, SortField};
-use raftduck_engine::parquet_rows;
+use raftduck_duckdb::parquet_rows;
 use raftduck_formats::{ChunkReader, Content, DataFile, Detected, decompressed};
 use raftduck_rows::batch::value_bytes;
 use xxhash_rust::xxh3::xxh3_64;

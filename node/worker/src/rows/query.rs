@@ -6,7 +6,8 @@ use arrow::array::RecordBatch;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
-use raftduck_engine::{Damage, QueryError, QuerySpec, QueryStream, QueryTable, Store};
+use raftduck_duckdb::{QueryError, QueryTable};
+use raftduck_engine::{Damage, QuerySpec, QueryStream, Store};
 use raftduck_model::{PartitionId, Table, TableId};
 use raftduck_replica::{QueryAnswer, Statement};
 use raftduck_rows::batch::{self, Pieces};
@@ -58,7 +59,7 @@ pub(crate) async fn query(
     let encode: Encode = if statement.is_divided { Pieces::uncompressed } else { Pieces::of };
     let mut spec = QuerySpec {
         sql: statement.sql,
-        is_one_select: statement.checked_by == raftduck_engine::build(),
+        is_one_select: statement.checked_by == raftduck_duckdb::build(),
         tables: statement.tables,
         partitions: Some(statement.partitions),
         query_tables: statement.temporary_tables.into_iter().map(|(table, rows)| QueryTable { table, rows }).collect(),
@@ -173,7 +174,7 @@ fn result_frames(
 }
 
 fn start() -> QueryStart {
-    QueryStart { build: raftduck_engine::build().into(), keeps_given: true, ..QueryStart::default() }
+    QueryStart { build: raftduck_duckdb::build().into(), keeps_given: true, ..QueryStart::default() }
 }
 
 fn failure(error: &QueryError, damage: &Damage) -> store::QueryError {

@@ -10,8 +10,9 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use raftduck_backup::{ParquetFile, to_parquet};
-use raftduck_engine::{Copied, KeyCopy, PinSpec, PinnedRead, QueryError, QueryStream};
-use raftduck_model::{LogIndex, PartitionId, Stamp, TableId, limits};
+use raftduck_duckdb::QueryError;
+use raftduck_engine::{Copied, KeyCopy, PinSpec, PinnedRead, QueryStream};
+use raftduck_model::{LogIndex, PartitionId, Stamp, Table, TableId, limits};
 use raftduck_replica::{Reader, catch_up};
 use raftduck_rows::batch::{self, Pieces};
 use raftduck_txn::Span;
@@ -72,7 +73,7 @@ impl Call {
         self.send(Response::Begun(begun)).await?;
         while let Some(BackupRequest { request, table }) = requests.message().await? {
             let table = || {
-                let mut table = serde_json::from_slice(&table)?;
+                let mut table = Table::from_json(&table)?;
                 self.store.member.meta.borrow().adapt_to_drafts(&mut table);
                 serde_json::Result::Ok(table)
             };

@@ -6,7 +6,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use raftduck_engine::{CreateError, Fault, ScratchError};
+use raftduck_duckdb::{CreateError, Fault, ScratchError};
 use raftduck_model::catalog::CatalogOp;
 use raftduck_model::ledger::TxnId;
 use raftduck_model::meta::{MetaCommand, MetaError, MetaReply};
@@ -52,28 +52,30 @@ pub fn change(
 
 /// Like [`change`], but leaves all views and macros as they are. While a catalog is copied in several steps, their names
 /// do not mean yet what they will.
-pub async fn change_verbatim(
+pub fn change_verbatim(
     control: &Control,
     request: Option<Uuid>,
     change: MetaCommand,
     deadline: Instant,
-) -> Result<MetaReply, ChangeError> {
-    if matches!(change, MetaCommand::ReserveValues { .. }) {
-        // No definition changes, so nobody has to learn of it.
-        return send(control, None, &change, deadline).await?.0.map_err(ChangeError::Refused);
-    }
-    loop {
-        try_table(control, &change, deadline).await?;
-        let outcome = match control.scope().zip(change.clone().into_ops()) {
-            Some((transaction, ops)) => transaction.change(ops, deadline).await,
-            None => submit(control, request, &change, deadline).await,
-        };
-        let Err(ChangeError::Refused(MetaError::Locked { holder })) = outcome else { return outcome };
-        match control.scope() {
-            Some(transaction) => transaction.wait_for(holder, deadline).await?,
-            None => wait_for_draft(control, holder, deadline).await?,
+) -> BoxFuture<'_, Result<MetaReply, ChangeError>> {
+    Box::pin(async move {
+        if matches!(change, MetaCommand::ReserveValues { .. }) {
+            // No definition changes, so nobody has to learn of it.
+            return send(control, None, &change, deadline).await?.0.map_err(ChangeError::Refused);
         }
-    }
+        loop {
+            try_table(control, &change, deadline).await?;
+            let outcome = match control.scope().zip(change.clone().into_ops()) {
+                Some((transaction, ops)) => transaction.change(ops, deadline).await,
+                None => submit(control, request, &change, deadline).await,
+            };
+            let Err(ChangeError::Refused(MetaError::Locked { holder })) = outcome else { return outcome };
+            match control.scope() {
+                Some(transaction) => transaction.wait_for(holder, deadline).await?,
+                None => wait_for_draft(control, holder, deadline).await?,
+            }
+        }
+    })
 }
 
 /// Waits until a transaction has changed or ended its draft.
@@ -174,7 +176,7 @@ async fn send(
         } else {
             change.clone()
         };
-        let bytes = serde_json::to_vec(&command).map_err(ChangeError::Encode)?;
+        let bytes = command.to_json().map_err(ChangeError::Encode)?;
         for store in candidates(control, hint.take(), &silent) {
             match attempt(control, store, bytes.clone().into(), deadline).await {
                 Some(MetaAnswer::Judged { outcome: Err(MetaError::RequestTooOld { catalog_version }), .. }) => {

@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 use arrow::array::AsArray;
 use arrow::compute::cast;
 use arrow::datatypes::DataType;
-use raftduck_engine::{Fault, ParseError, Scratch, ScratchError};
+use futures::future::BoxFuture;
+use raftduck_duckdb::{Fault, ParseError, Scratch, ScratchError};
 use raftduck_model::ObjectId;
 use raftduck_model::catalog::{Catalog, Object, ObjectKind};
 use raftduck_model::meta::Meta;
@@ -85,18 +86,20 @@ pub(super) async fn qualified(
 impl Control {
     /// The catalog as a dump replays it. The names in its views and macros mean the same under every search path and
     /// beside any other object, and each of them follows those that it uses.
-    pub async fn with_replayable_definitions(&self, catalog: Catalog) -> Result<Catalog, Problem> {
-        let (meta, mut all) = (Arc::new(Meta { catalog, ..Meta::default() }), Vec::new());
-        for object in &meta.objects {
-            if !has_text(object) || object.name.schema.is_temporary() {
-                all.push((object.clone(), BTreeSet::new()));
-                continue;
+    pub fn with_replayable_definitions(&self, catalog: Catalog) -> BoxFuture<'_, Result<Catalog, Problem>> {
+        Box::pin(async move {
+            let (meta, mut all) = (Arc::new(Meta { catalog, ..Meta::default() }), Vec::new());
+            for object in &meta.objects {
+                if !has_text(object) || object.name.schema.is_temporary() {
+                    all.push((object.clone(), BTreeSet::new()));
+                    continue;
+                }
+                let done = qualified(self, meta.clone(), object.clone(), self.deadline()).await;
+                let Qualified { definition, uses } = done.map_err(|error| Problem::busy(error.to_string()))?;
+                all.push((Arc::new(Object { definition, ..Object::clone(object) }), uses));
             }
-            let done = qualified(self, meta.clone(), object.clone(), self.deadline()).await;
-            let Qualified { definition, uses } = done.map_err(|error| Problem::busy(error.to_string()))?;
-            all.push((Arc::new(Object { definition, ..Object::clone(object) }), uses));
-        }
-        Ok(Catalog { objects: in_order_of_use(all), ..Arc::unwrap_or_clone(meta).catalog })
+            Ok(Catalog { objects: in_order_of_use(all), ..Arc::unwrap_or_clone(meta).catalog })
+        })
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use raftduck_model::kv::Transaction;
 use raftduck_model::{OnConflict, PartitionId, StoreId, Table};
@@ -133,53 +134,64 @@ impl Router {
     }
 
     /// Writes all parts. If that fails, the error says which parts are written.
-    pub async fn append(
-        &self,
-        table: &Table,
+    pub fn append<'a>(
+        &'a self,
+        table: &'a Table,
         parts: Vec<Part>,
         order: Order,
         deadline: Instant,
-    ) -> Result<Appended, AppendError> {
-        // Each part is decided alone. Without a probe, a duplicate in one would leave the others written.
-        if parts.len() > 1 && self.mode.fails_on_duplicates() {
-            self.probe(table, &parts, deadline).await?;
-        }
-        self.append_unprobed(table, parts, order, deadline).await
+    ) -> BoxFuture<'a, Result<Appended, AppendError>> {
+        Box::pin(async move {
+            // Each part is decided alone. Without a probe, a duplicate in one would leave the others written.
+            if parts.len() > 1 && self.mode.fails_on_duplicates() {
+                self.probe(table, &parts, deadline).await?;
+            }
+            self.append_unprobed(table, parts, order, deadline).await
+        })
     }
 
     /// Checks that the primary keys of the parts' rows are free. Writes nothing.
-    pub async fn probe(&self, table: &Table, parts: &[Part], deadline: Instant) -> Result<(), AppendError> {
-        if table.primary_key.is_empty() {
-            return Ok(());
-        }
-        let router = self.with(WriteMode { on_conflict: OnConflict::Probe, ..self.mode });
-        let parts = parts.iter().filter(|part| part.rows > 0).cloned().collect();
-        let Err(error) = router.append_unprobed(table, parts, Order::AtOnce, deadline).await else { return Ok(()) };
-        let unsent =
-            error.written.into_iter().map(|partition| (partition, Failure::NotWritten(NotWrittenReason::Unsent)));
-        let failed = error.failed.into_iter().map(|(partition, failure)| match failure {
-            Failure::Unknown => (partition, Failure::NotWritten(NotWrittenReason::Unanswered)),
-            failure => (partition, failure),
-        });
-        Err(AppendError { failed: failed.chain(unsent).collect(), ..AppendError::default() })
+    pub fn probe<'a>(
+        &'a self,
+        table: &'a Table,
+        parts: &'a [Part],
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), AppendError>> {
+        Box::pin(async move {
+            if table.primary_key.is_empty() {
+                return Ok(());
+            }
+            let router = self.with(WriteMode { on_conflict: OnConflict::Probe, ..self.mode });
+            let parts = parts.iter().filter(|part| part.rows > 0).cloned().collect();
+            let Err(error) = router.append_unprobed(table, parts, Order::AtOnce, deadline).await else { return Ok(()) };
+            let unsent =
+                error.written.into_iter().map(|partition| (partition, Failure::NotWritten(NotWrittenReason::Unsent)));
+            let failed = error.failed.into_iter().map(|(partition, failure)| match failure {
+                Failure::Unknown => (partition, Failure::NotWritten(NotWrittenReason::Unanswered)),
+                failure => (partition, failure),
+            });
+            Err(AppendError { failed: failed.chain(unsent).collect(), ..AppendError::default() })
+        })
     }
 
     /// Like [`Self::append`], for callers that have looked up the primary keys.
     ///
     /// New rows are given up early if stores have room for none of them. Other parts wait until the deadline: changes
     /// of rows may have to wait until a new leader has applied its log, and those without rows belong to larger writes.
-    pub async fn append_unprobed(
-        &self,
-        table: &Table,
+    pub fn append_unprobed<'a>(
+        &'a self,
+        table: &'a Table,
         parts: Vec<Part>,
         order: Order,
         deadline: Instant,
-    ) -> Result<Appended, AppendError> {
-        if let Some(part) = parts.iter().find(|part| part.rows > 0 && table.has_unique_constraints()) {
-            let why = "this kind of write cannot check the table's UNIQUE constraints".to_owned();
-            return Err(AppendError::of(part.partition, Failure::Final(PermanentFailure::Invalid(why))));
-        }
-        summarise(self.send_in_order(Some(table), parts, order, true, deadline).await)
+    ) -> BoxFuture<'a, Result<Appended, AppendError>> {
+        Box::pin(async move {
+            if let Some(part) = parts.iter().find(|part| part.rows > 0 && table.has_unique_constraints()) {
+                let why = "this kind of write cannot check the table's UNIQUE constraints".to_owned();
+                return Err(AppendError::of(part.partition, Failure::Final(PermanentFailure::Invalid(why))));
+            }
+            summarise(self.send_in_order(Some(table), parts, order, true, deadline).await)
+        })
     }
 
     /// The result of each part, in their order. They are not given up early unless they `begin` a request.
@@ -227,32 +239,53 @@ impl Router {
     }
 
     /// Writes the part without rows that precedes a request's new rows. It is given up as early as these.
-    pub async fn register(&self, table: &Table, marker: Part, deadline: Instant) -> Result<Appended, AppendError> {
-        let now = Instant::now();
-        let tracks = vec![PendingPart::new(marker, State::Due(now))];
-        summarise(self.drive(Some(table), tracks, Some(now + self.busy_wait), deadline).await)
+    pub fn register<'a>(
+        &'a self,
+        table: &'a Table,
+        marker: Part,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<Appended, AppendError>> {
+        Box::pin(async move {
+            let now = Instant::now();
+            let tracks = vec![PendingPart::new(marker, State::Due(now))];
+            summarise(self.drive(Some(table), tracks, Some(now + self.busy_wait), deadline).await)
+        })
     }
 
     /// Writes one part, and returns the entry that has it.
-    pub async fn append_one(&self, table: &Table, part: Part, deadline: Instant) -> Result<WrittenPart, AppendError> {
-        self.drive_one(Some(table), part, deadline).await
+    pub fn append_one<'a>(
+        &'a self,
+        table: &'a Table,
+        part: Part,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<WrittenPart, AppendError>> {
+        Box::pin(async move { self.drive_one(Some(table), part, deadline).await })
     }
 
     /// Writes a part that is a whole request.
-    pub async fn append_alone(&self, table: &Table, part: Part, deadline: Instant) -> Result<WrittenPart, Failure> {
-        let mut results = self.send_each(Some(table), vec![part], true, deadline).await;
-        results.pop().map_or(Err(Failure::Unknown), |result| result.written)
+    pub fn append_alone<'a>(
+        &'a self,
+        table: &'a Table,
+        part: Part,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<WrittenPart, Failure>> {
+        Box::pin(async move {
+            let mut results = self.send_each(Some(table), vec![part], true, deadline).await;
+            results.pop().map_or(Err(Failure::Unknown), |result| result.written)
+        })
     }
 
     /// Sends a transaction on keys to its partition, where it is decided exactly once.
-    pub async fn transact(
-        &self,
+    pub fn transact<'a>(
+        &'a self,
         partition: PartitionId,
-        transaction: &Transaction,
+        transaction: &'a Transaction,
         deadline: Instant,
-    ) -> Result<WrittenPart, AppendError> {
-        let (key, digest, data) = (transaction.request, transaction.body, transaction.to_bytes());
-        self.drive_one(None, Part { partition, key, digest, rows: 0, data, gone: Bytes::new() }, deadline).await
+    ) -> BoxFuture<'a, Result<WrittenPart, AppendError>> {
+        Box::pin(async move {
+            let (key, digest, data) = (transaction.request, transaction.body, transaction.to_bytes());
+            self.drive_one(None, Part { partition, key, digest, rows: 0, data, gone: Bytes::new() }, deadline).await
+        })
     }
 
     async fn drive_one(

@@ -1,6 +1,7 @@
 //! Writes that only follow others.
 
 use arrow::array::RecordBatch;
+use futures::future::BoxFuture;
 use raftduck_model::meta::Partition;
 use raftduck_model::{BodyDigest, KeyDigest, Table};
 use raftduck_rows::{arrow_schema, batch};
@@ -11,8 +12,11 @@ use super::{AppendError, Failure, Order, Part, PermanentFailure, Router};
 impl Router {
     /// Commits an entry without rows in each of the table's partitions. It follows all rows that their leaders have
     /// accepted, and has the stores migrate the table to this version.
-    pub async fn write_nothing(&self, table: &Table, deadline: Instant) -> Result<(), AppendError> {
-        self.across_splits(deadline, |map| async move { self.by(map).write_nothing_once(table, deadline).await }).await
+    pub fn write_nothing<'a>(&'a self, table: &'a Table, deadline: Instant) -> BoxFuture<'a, Result<(), AppendError>> {
+        Box::pin(async move {
+            self.across_splits(deadline, |map| async move { self.by(map).write_nothing_once(table, deadline).await })
+                .await
+        })
     }
 
     async fn write_nothing_once(&self, table: &Table, deadline: Instant) -> Result<(), AppendError> {

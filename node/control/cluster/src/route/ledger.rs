@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp, TableId};
 use raftduck_txn::{Call, Committed, Intent, Reply};
 use tokio::time::Instant;
@@ -77,30 +78,38 @@ impl Router {
     }
 
     /// A snapshot with every commit that was acknowledged before the call.
-    pub async fn newest_commit(&self, deadline: Instant) -> Result<Stamp, AppendError> {
-        let pick = |reply| if let Reply::Newest(stamp) = reply { Some(stamp) } else { None };
-        Ok(self.call_all_ledgers(Call::Newest, pick, deadline).await?.into_values().max().unwrap_or_default())
+    pub fn newest_commit(&self, deadline: Instant) -> BoxFuture<'_, Result<Stamp, AppendError>> {
+        Box::pin(async move {
+            let pick = |reply| if let Reply::Newest(stamp) = reply { Some(stamp) } else { None };
+            Ok(self.call_all_ledgers(Call::Newest, pick, deadline).await?.into_values().max().unwrap_or_default())
+        })
     }
 
     /// For each bucket and the replicated partition, the `_idx` up to which the table has only committed rows, and gains none.
-    pub async fn settled(&self, table: TableId, deadline: Instant) -> Result<BTreeMap<PartitionId, u64>, AppendError> {
-        let (map, mut closed) = (self.map(), Stamp::default());
-        if map.splits > 0 {
-            // Otherwise an idle partition would hold back the others of its bucket.
-            closed = self.newest_commit(deadline).await?;
-            self.call_all_ledgers(Call::Close(closed), Some, deadline).await?;
-        }
-        let pick = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled) } else { None };
-        let mut buckets = BTreeMap::new();
-        for (partition, mut unsettled) in self.call_all_ledgers(Call::Intents, pick, deadline).await? {
-            // A partition that is created later was not closed, unless by its parent.
-            if partition != map.replicated() {
-                unsettled.stamp = unsettled.stamp.max(closed);
+    pub fn settled(
+        &self,
+        table: TableId,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<BTreeMap<PartitionId, u64>, AppendError>> {
+        Box::pin(async move {
+            let (map, mut closed) = (self.map(), Stamp::default());
+            if map.splits > 0 {
+                // Otherwise an idle partition would hold back the others of its bucket.
+                closed = self.newest_commit(deadline).await?;
+                self.call_all_ledgers(Call::Close(closed), Some, deadline).await?;
             }
-            let least = buckets.entry(map.at(0).ancestor(partition)).or_insert(u64::MAX);
-            *least = unsettled.settled(table).min(*least);
-        }
-        Ok(buckets)
+            let pick = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled) } else { None };
+            let mut buckets = BTreeMap::new();
+            for (partition, mut unsettled) in self.call_all_ledgers(Call::Intents, pick, deadline).await? {
+                // A partition that is created later was not closed, unless by its parent.
+                if partition != map.replicated() {
+                    unsettled.stamp = unsettled.stamp.max(closed);
+                }
+                let least = buckets.entry(map.at(0).ancestor(partition)).or_insert(u64::MAX);
+                *least = unsettled.settled(table).min(*least);
+            }
+            Ok(buckets)
+        })
     }
 
     /// The transactions that each partition has not settled, and that may still commit.
@@ -112,13 +121,15 @@ impl Router {
     }
 
     /// What has taken effect under an idempotency key.
-    pub async fn committed(
+    pub fn committed(
         &self,
         home: PartitionId,
         key: KeyDigest,
         deadline: Instant,
-    ) -> Result<Option<Committed>, AppendError> {
-        let pick = |reply| if let Reply::Key(committed) = reply { Some(committed) } else { None };
-        self.call_ledger(home, Call::Key(key), pick, deadline).await.map_err(AppendError::nothing_written)
+    ) -> BoxFuture<'_, Result<Option<Committed>, AppendError>> {
+        Box::pin(async move {
+            let pick = |reply| if let Reply::Key(committed) = reply { Some(committed) } else { None };
+            self.call_ledger(home, Call::Key(key), pick, deadline).await.map_err(AppendError::nothing_written)
+        })
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::future::BoxFuture;
 use raftduck_model::hash::key_digest;
 use raftduck_model::ledger::{Owner, TxnId};
 use raftduck_model::{BodyDigest, PartitionId, TableId};
@@ -25,35 +26,39 @@ impl Transaction {
     }
 
     /// Leaves it open, for as long as its client renews it.
-    pub async fn detach(&self, deadline: Instant) -> Result<TxnId, WriteError> {
-        self.undo_failed(deadline).await?;
-        self.record(deadline).await?;
-        self.id().filter(|_| State::end(&self.state, State::Left)).ok_or(WriteError::Aborted)
+    pub fn detach(&self, deadline: Instant) -> BoxFuture<'_, Result<TxnId, WriteError>> {
+        Box::pin(async move {
+            self.undo_failed(deadline).await?;
+            self.record(deadline).await?;
+            self.id().filter(|_| State::end(&self.state, State::Left)).ok_or(WriteError::Aborted)
+        })
     }
 
     /// Takes up a detached transaction for one request, which `request` tells from its others.
-    pub async fn resume(
+    pub fn resume(
         control: &Control,
         caller: Option<u64>,
         id: TxnId,
         request: String,
         deadline: Instant,
-    ) -> Result<Self, WriteError> {
-        let open = |reply| if let Reply::Open(records) = reply { Some(records) } else { None };
-        let records = control.router.call_ledger(id.home, Call::Open, open, deadline).await.map_err(unwritten)?;
-        let begun = records.into_iter().find_map(|record| match record {
-            HomeRecord::Open { txn, begun, owner: Owner { is_detached: true, caller: own, .. }, .. } => {
-                (txn == id && own == caller).then_some(begun)
-            }
-            _ => None,
-        });
-        let begun =
-            begun.filter(|begun| control.router.stamp() < begun.later_by(MAX_AGE)).ok_or(WriteError::Aborted)?;
-        let mut transaction = Self::detachable(control, caller, Some(id.home));
-        transaction.request = Some(request);
-        transaction.draft.lock().recorded = Some((id, begun));
-        transaction.coordinator = transaction.keep(Coordinator::resume(id, begun)).into();
-        Ok(transaction)
+    ) -> BoxFuture<'_, Result<Self, WriteError>> {
+        Box::pin(async move {
+            let open = |reply| if let Reply::Open(records) = reply { Some(records) } else { None };
+            let records = control.router.call_ledger(id.home, Call::Open, open, deadline).await.map_err(unwritten)?;
+            let begun = records.into_iter().find_map(|record| match record {
+                HomeRecord::Open { txn, begun, owner: Owner { is_detached: true, caller: own, .. }, .. } => {
+                    (txn == id && own == caller).then_some(begun)
+                }
+                _ => None,
+            });
+            let begun =
+                begun.filter(|begun| control.router.stamp() < begun.later_by(MAX_AGE)).ok_or(WriteError::Aborted)?;
+            let mut transaction = Self::detachable(control, caller, Some(id.home));
+            transaction.request = Some(request);
+            transaction.draft.lock().recorded = Some((id, begun));
+            transaction.coordinator = transaction.keep(Coordinator::resume(id, begun)).into();
+            Ok(transaction)
+        })
     }
 
     /// Gives the parts the keys that they have in each attempt of the request.
@@ -67,16 +72,18 @@ impl Transaction {
     }
 
     /// Commits a resumed transaction. After [`Commit::Duplicate`], it is still open.
-    pub async fn commit_resumed(&self, key: CommitKey, deadline: Instant) -> Result<Commit, WriteError> {
-        let (txn, router) = (self.id().ok_or(WriteError::Aborted)?, &self.control.router);
-        let intents = router.intents(deadline).await.map_err(unwritten)?;
-        for (partition, intent) in intents.into_iter().filter(|(_, intent)| intent.txn == txn) {
-            intent.tables.iter().for_each(|table| self.note_write(*table));
-            let mut coordinator = self.coordinator(txn.home).lock();
-            coordinator.send_to(partition);
-            coordinator.observe(intent.first, intent.last);
-        }
-        self.commit(key, 0, deadline).await
+    pub fn commit_resumed(&self, key: CommitKey, deadline: Instant) -> BoxFuture<'_, Result<Commit, WriteError>> {
+        Box::pin(async move {
+            let (txn, router) = (self.id().ok_or(WriteError::Aborted)?, &self.control.router);
+            let intents = router.intents(deadline).await.map_err(unwritten)?;
+            for (partition, intent) in intents.into_iter().filter(|(_, intent)| intent.txn == txn) {
+                intent.tables.iter().for_each(|table| self.note_write(*table));
+                let mut coordinator = self.coordinator(txn.home).lock();
+                coordinator.send_to(partition);
+                coordinator.observe(intent.first, intent.last);
+            }
+            self.commit(key, 0, deadline).await
+        })
     }
 
     pub fn is_resumed(&self) -> bool {
@@ -84,9 +91,11 @@ impl Transaction {
     }
 
     /// Rolls a resumed transaction back for all of its requests.
-    pub async fn abandon(&self, deadline: Instant) -> Result<(), WriteError> {
-        self.roll_back();
-        end(&self.control, self.id().ok_or(WriteError::Aborted)?, deadline).await.map(drop)
+    pub fn abandon(&self, deadline: Instant) -> BoxFuture<'_, Result<(), WriteError>> {
+        Box::pin(async move {
+            self.roll_back();
+            end(&self.control, self.id().ok_or(WriteError::Aborted)?, deadline).await.map(drop)
+        })
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use raftduck_model::{PartitionId, Table, TableId};
 use raftduck_rows::{arrow_schema, batch};
 use tokio::sync::{oneshot, watch};
@@ -39,19 +39,23 @@ pub struct Insert<'a> {
     pub deadline: Instant,
 }
 
-impl Insert<'_> {
+impl<'a> Insert<'a> {
     /// It may still be committed after this future is dropped.
-    pub async fn commit_in_group(self, control: &Control) -> GroupOutcome {
-        let Some(bytes) = self.bytes_in_group(control) else { return GroupOutcome::Alone(None) };
-        let (Self { table, mode, parts, key, deadline }, (reply, outcome)) = (self, oneshot::channel());
-        let request = key.for_rows(parts.iter().map(|part| u64::from(part.rows)).sum());
-        let member = Member { parts: parts.to_vec(), bytes, request, deadline, reply };
-        match control.insert_queues.add(table, mode, key.home, member) {
-            Place::Alone(turn) => return GroupOutcome::Alone(turn),
-            Place::First { lone, waiting } => _ = tokio::spawn(run_rounds(control.outside(), table.id, lone, waiting)),
-            Place::Behind => {}
-        }
-        outcome.await.unwrap_or(GroupOutcome::Unknown)
+    pub fn commit_in_group(self, control: &'a Control) -> BoxFuture<'a, GroupOutcome> {
+        Box::pin(async move {
+            let Some(bytes) = self.bytes_in_group(control) else { return GroupOutcome::Alone(None) };
+            let (Self { table, mode, parts, key, deadline }, (reply, outcome)) = (self, oneshot::channel());
+            let request = key.for_rows(parts.iter().map(|part| u64::from(part.rows)).sum());
+            let member = Member { parts: parts.to_vec(), bytes, request, deadline, reply };
+            match control.insert_queues.add(table, mode, key.home, member) {
+                Place::Alone(turn) => return GroupOutcome::Alone(turn),
+                Place::First { lone, waiting } => {
+                    _ = tokio::spawn(run_rounds(control.outside(), table.id, lone, waiting))
+                }
+                Place::Behind => {}
+            }
+            outcome.await.unwrap_or(GroupOutcome::Unknown)
+        })
     }
 
     /// None if it is large, or could hold up others: by a conflict, or by a partition without a leader.

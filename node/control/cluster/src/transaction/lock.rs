@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use raftduck_model::hash::body_digest;
 use raftduck_model::kv::{self, Change, Compare, Expected};
 use raftduck_model::ledger::TxnId;
@@ -97,21 +98,23 @@ fn add(grants: &mut Vec<Grant>, mut new: Grant) -> Result<Claim, TxnId> {
 impl Transaction {
     /// # Errors
     /// [`WriteError::Blocked`] if another still holds the lock when the patience ends.
-    pub async fn lock(&self, request: LockRequest<'_>) -> Result<(), WriteError> {
-        let held = self.locks.lock().get(request.name).cloned().flatten();
-        if held.is_some_and(|held| request.claim.clone().and(&held) == held) {
-            return self.check_alive();
-        }
-        let txn = self.register(request.deadline).await?;
-        // It is released even if the answer to the request is lost.
-        self.locks.lock().entry(request.name.to_owned()).or_default();
-        let granted = self.acquire(txn, &request).await;
-        State::end(&self.state, State::Open);
-        if let Err(WriteError::Blocked { .. }) = granted {
-            self.locks.lock().retain(|name, claim| name != request.name || claim.is_some());
-        }
-        self.locks.lock().insert(request.name.to_owned(), Some(granted?));
-        self.check_alive()
+    pub fn lock<'a>(&'a self, request: LockRequest<'a>) -> BoxFuture<'a, Result<(), WriteError>> {
+        Box::pin(async move {
+            let held = self.locks.lock().get(request.name).cloned().flatten();
+            if held.is_some_and(|held| request.claim.clone().and(&held) == held) {
+                return self.check_alive();
+            }
+            let txn = self.register(request.deadline).await?;
+            // It is released even if the answer to the request is lost.
+            self.locks.lock().entry(request.name.to_owned()).or_default();
+            let granted = self.acquire(txn, &request).await;
+            State::end(&self.state, State::Open);
+            if let Err(WriteError::Blocked { .. }) = granted {
+                self.locks.lock().retain(|name, claim| name != request.name || claim.is_some());
+            }
+            self.locks.lock().insert(request.name.to_owned(), Some(granted?));
+            self.check_alive()
+        })
     }
 
     async fn acquire(&self, txn: TxnId, request: &LockRequest<'_>) -> Result<Claim, WriteError> {
@@ -150,13 +153,21 @@ impl Transaction {
     }
 
     /// Gives a lock up before the transaction ends, or keeps only a weaker claim.
-    pub async fn unlock(&self, name: &str, kept: Option<Claim>, deadline: Instant) -> Result<(), WriteError> {
-        self.locks.lock().insert(name.to_owned(), kept.clone());
-        let weaken = |grant: &mut Grant| kept.clone().map(|claim| grant.claim = claim).is_some();
-        let edit = |grants: &mut Vec<Grant>| grants.retain_mut(|grant| Some(grant.txn) != self.id() || weaken(grant));
-        update(&self.control, name, deadline, edit).await?;
-        self.locks.lock().retain(|other, claim| other != name || claim.is_some());
-        Ok(())
+    pub fn unlock<'a>(
+        &'a self,
+        name: &'a str,
+        kept: Option<Claim>,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), WriteError>> {
+        Box::pin(async move {
+            self.locks.lock().insert(name.to_owned(), kept.clone());
+            let weaken = |grant: &mut Grant| kept.clone().map(|claim| grant.claim = claim).is_some();
+            let edit =
+                |grants: &mut Vec<Grant>| grants.retain_mut(|grant| Some(grant.txn) != self.id() || weaken(grant));
+            update(&self.control, name, deadline, edit).await?;
+            self.locks.lock().retain(|other, claim| other != name || claim.is_some());
+            Ok(())
+        })
     }
 
     /// Frees the locks of a transaction that has ended. Without this, the next to want each of them does. None if it has
@@ -172,17 +183,19 @@ impl Transaction {
     }
 
     /// Waits until no other transaction holds the table, or has written to it.
-    pub async fn wait_until_free(&self, table: TableId, patience: Instant) -> Result<(), WriteError> {
-        let intents = self.control.router.intents(self.control.deadline()).await.map_err(WriteError::Unwritten)?;
-        let writers = intents.into_iter().filter(|(_, intent)| intent.tables.contains(&table));
-        let holder = self.control.view().meta.holder(table).map(|holder| (holder.home, holder));
-        let others: Vec<_> = writers.map(|(partition, intent)| (partition, intent.txn)).chain(holder).collect();
-        for (partition, other) in others {
-            if Some(other) != self.id() {
-                self.wait_in(other, partition, patience).await?;
+    pub fn wait_until_free(&self, table: TableId, patience: Instant) -> BoxFuture<'_, Result<(), WriteError>> {
+        Box::pin(async move {
+            let intents = self.control.router.intents(self.control.deadline()).await.map_err(WriteError::Unwritten)?;
+            let writers = intents.into_iter().filter(|(_, intent)| intent.tables.contains(&table));
+            let holder = self.control.view().meta.holder(table).map(|holder| (holder.home, holder));
+            let others: Vec<_> = writers.map(|(partition, intent)| (partition, intent.txn)).chain(holder).collect();
+            for (partition, other) in others {
+                if Some(other) != self.id() {
+                    self.wait_in(other, partition, patience).await?;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }
 
@@ -233,7 +246,7 @@ async fn update<T>(
             then: vec![Change { key: key.clone(), value }],
             ..kv::Transaction::default()
         };
-        let swapped = Box::pin(control.router.transact(partition, &swap, deadline)).await;
+        let swapped = control.router.transact(partition, &swap, deadline).await;
         if swapped.map_err(|error| WriteError::Unwritten(error.nothing_written()))?.held {
             return Ok(outcome);
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use arrow::array::{RecordBatch, new_null_array};
 use arrow::error::ArrowError;
+use futures::future::BoxFuture;
 use raftduck_model::ledger::TxnId;
 use raftduck_model::{KeyDigest, PartitionId, Stamp, Table, TableId};
 use raftduck_rows::{arrow_schema, batch};
@@ -64,86 +65,89 @@ impl From<Conflict> for WriteError {
 
 impl Transaction {
     /// Returns the outcome of each part. After an error, some may be written: the caller has to roll back.
-    pub async fn append(
-        &self,
-        table: &Table,
+    pub fn append<'a>(
+        &'a self,
+        table: &'a Table,
         mode: WriteMode,
         mut parts: Vec<Part>,
         deadline: Instant,
-    ) -> Result<Vec<PartOutcome>, WriteError> {
-        let Some(first) = parts.first() else { return Ok(Vec::new()) };
-        let (is_first_write, before) = (self.id().is_none(), self.savepoint());
-        let coordinator = self.coordinator(first.partition);
-        self.note_write(table.id);
-        let contended = parts.iter().filter(|part| !table.primary_key.is_empty() || !part.gone.is_empty());
-        self.contended_bytes.fetch_add(contended.map(Part::bytes).sum(), Ordering::Relaxed);
-        let stored = table.is_provisional().then(|| to_stored_version(table, &mut parts)).transpose()?;
-        let table = stored.as_ref().unwrap_or(table);
-        let own = coordinator.lock().id();
-        'anew: loop {
-            let mut mode =
-                WriteMode { renames: mode.renames.filter(|_| !self.bound.lock().contains(&table.id)), ..mode };
-            match &self.request {
-                Some(request) => Self::name_parts(request, own, &mut parts),
-                // A partition would take a part that was undone for a duplicate.
-                None => parts.iter_mut().for_each(|part| part.key = KeyDigest(rand::random())),
-            }
-            let mut outcomes: Vec<Option<PartOutcome>> = vec![None; parts.len()];
-            loop {
-                self.check_alive()?;
-                let is_new = is_first_write && outcomes.iter().all(Option::is_none);
-                let left: Vec<_> = outcomes.iter_mut().zip(&parts).filter(|(outcome, _)| outcome.is_none()).collect();
-                if left.is_empty() {
-                    self.bound.lock().extend(outcomes.iter().flatten().any(Result::is_ok).then_some(table.id));
-                    return Ok(outcomes.into_iter().flatten().collect());
+    ) -> BoxFuture<'a, Result<Vec<PartOutcome>, WriteError>> {
+        Box::pin(async move {
+            let Some(first) = parts.first() else { return Ok(Vec::new()) };
+            let (is_first_write, before) = (self.id().is_none(), self.savepoint());
+            let coordinator = self.coordinator(first.partition);
+            self.note_write(table.id);
+            let contended = parts.iter().filter(|part| !table.primary_key.is_empty() || !part.gone.is_empty());
+            self.contended_bytes.fetch_add(contended.map(Part::bytes).sum(), Ordering::Relaxed);
+            let stored = table.is_provisional().then(|| to_stored_version(table, &mut parts)).transpose()?;
+            let table = stored.as_ref().unwrap_or(table);
+            let own = coordinator.lock().id();
+            'anew: loop {
+                let mut mode =
+                    WriteMode { renames: mode.renames.filter(|_| !self.bound.lock().contains(&table.id)), ..mode };
+                match &self.request {
+                    Some(request) => Self::name_parts(request, own, &mut parts),
+                    // A partition would take a part that was undone for a duplicate.
+                    None => parts.iter_mut().for_each(|part| part.key = KeyDigest(rand::random())),
                 }
-                let sent = left.iter().map(|(_, part)| (*part).clone()).collect();
-                let router = self.control.router.with(mode).within(coordinator.clone());
-                let results = router.send_each(Some(table), sent, is_new, deadline).await;
-                let (mut failed, mut holders, mut has_conflict) = (AppendError::default(), Vec::new(), false);
-                for ((outcome, part), result) in left.into_iter().zip(results) {
-                    let partition = part.partition;
-                    match result.written {
-                        Ok(written) => *outcome = Some(Ok(written)),
-                        Err(Failure::Final(PermanentFailure::Blocked(holder))) => holders.push((holder, partition)),
-                        Err(Failure::Final(PermanentFailure::TxnEnded)) => return Err(self.abort()),
-                        Err(failure) => match Conflict::of(partition, failure) {
-                            Ok(conflict) => *outcome = Some(Err(conflict)),
-                            Err(failure) => failed.add(partition, failure),
-                        },
+                let mut outcomes: Vec<Option<PartOutcome>> = vec![None; parts.len()];
+                loop {
+                    self.check_alive()?;
+                    let is_new = is_first_write && outcomes.iter().all(Option::is_none);
+                    let left: Vec<_> =
+                        outcomes.iter_mut().zip(&parts).filter(|(outcome, _)| outcome.is_none()).collect();
+                    if left.is_empty() {
+                        self.bound.lock().extend(outcomes.iter().flatten().any(Result::is_ok).then_some(table.id));
+                        return Ok(outcomes.into_iter().flatten().collect());
                     }
-                    has_conflict |= matches!(outcome, Some(Err(_)));
-                }
-                if has_conflict && self.request.is_some() {
-                    // No retry completes the request, and its other parts cannot be undone.
-                    Box::pin(self.abandon(deadline)).await?;
-                    return Ok(outcomes.into_iter().flatten().filter(Result::is_err).collect());
-                }
-                // The router gives up the other parts as soon as one is refused.
-                let may_go_on = (has_conflict || !holders.is_empty()) && failed.lacks_room();
-                if !failed.failed.is_empty() && !may_go_on {
-                    return Err(WriteError::Unwritten(failed.nothing_written()));
-                }
-                let Some((holder, partition)) = holders.into_iter().min_by_key(|(holder, _)| holder.number) else {
-                    continue;
-                };
-                if !mode.precedes_lock && Box::pin(self.precedes_lock(table.id, holder, deadline)).await? {
-                    mode.precedes_lock = true;
-                    continue;
-                }
-                // Two writes to the same keys often meet in opposite orders. The younger one makes room.
-                let gives_way = holder.number < own.number
-                    && self.request.is_none()
-                    && outcomes.iter().flatten().any(Result::is_ok);
-                if gives_way {
-                    self.roll_back_to(before, deadline).await?;
-                }
-                self.wait_in(holder, partition, deadline).await?;
-                if gives_way {
-                    continue 'anew;
+                    let sent = left.iter().map(|(_, part)| (*part).clone()).collect();
+                    let router = self.control.router.with(mode).within(coordinator.clone());
+                    let results = router.send_each(Some(table), sent, is_new, deadline).await;
+                    let (mut failed, mut holders, mut has_conflict) = (AppendError::default(), Vec::new(), false);
+                    for ((outcome, part), result) in left.into_iter().zip(results) {
+                        let partition = part.partition;
+                        match result.written {
+                            Ok(written) => *outcome = Some(Ok(written)),
+                            Err(Failure::Final(PermanentFailure::Blocked(holder))) => holders.push((holder, partition)),
+                            Err(Failure::Final(PermanentFailure::TxnEnded)) => return Err(self.abort()),
+                            Err(failure) => match Conflict::of(partition, failure) {
+                                Ok(conflict) => *outcome = Some(Err(conflict)),
+                                Err(failure) => failed.add(partition, failure),
+                            },
+                        }
+                        has_conflict |= matches!(outcome, Some(Err(_)));
+                    }
+                    if has_conflict && self.request.is_some() {
+                        // No retry completes the request, and its other parts cannot be undone.
+                        Box::pin(self.abandon(deadline)).await?;
+                        return Ok(outcomes.into_iter().flatten().filter(Result::is_err).collect());
+                    }
+                    // The router gives up the other parts as soon as one is refused.
+                    let may_go_on = (has_conflict || !holders.is_empty()) && failed.lacks_room();
+                    if !failed.failed.is_empty() && !may_go_on {
+                        return Err(WriteError::Unwritten(failed.nothing_written()));
+                    }
+                    let Some((holder, partition)) = holders.into_iter().min_by_key(|(holder, _)| holder.number) else {
+                        continue;
+                    };
+                    if !mode.precedes_lock && Box::pin(self.precedes_lock(table.id, holder, deadline)).await? {
+                        mode.precedes_lock = true;
+                        continue;
+                    }
+                    // Two writes to the same keys often meet in opposite orders. The younger one makes room.
+                    let gives_way = holder.number < own.number
+                        && self.request.is_none()
+                        && outcomes.iter().flatten().any(Result::is_ok);
+                    if gives_way {
+                        self.roll_back_to(before, deadline).await?;
+                    }
+                    self.wait_in(holder, partition, deadline).await?;
+                    if gives_way {
+                        continue 'anew;
+                    }
                 }
             }
-        }
+        })
     }
 
     pub(super) async fn wait_in(
@@ -221,8 +225,8 @@ impl Transaction {
 }
 
 /// Waits, outside of any transaction, for those that have written to a table so far.
-pub async fn wait_for_writers(control: &Control, table: TableId, deadline: Instant) -> Result<(), WriteError> {
-    Transaction::new(control, None, None).wait_for_intents(table, deadline).await.map(drop)
+pub fn wait_for_writers(control: &Control, table: TableId, deadline: Instant) -> BoxFuture<'_, Result<(), WriteError>> {
+    Box::pin(async move { Transaction::new(control, None, None).wait_for_intents(table, deadline).await.map(drop) })
 }
 
 /// Gives the rows the columns that the table retains for a rollback. Returns the version that has these.

@@ -40,7 +40,7 @@ impl Merge {
         if !update.meta.is_empty() {
             let told = match &update.meta {
                 text if *text == self.text => self.meta.clone(),
-                text => Arc::new(serde_json::from_slice::<Meta>(text)?),
+                text => Arc::new(Meta::from_json(text)?),
             };
             let (state, newest) = ((told.epoch, told.catalog_version), (self.meta.epoch, self.meta.catalog_version));
             if told.cluster.zip(self.meta.cluster).is_some_and(|(theirs, ours)| theirs != ours) {

@@ -146,7 +146,7 @@ struct Stores(Vec<Connection>);
 
 fn about(table: &Table, request: Request) -> BackupRequest {
     // A definition can always be written as JSON.
-    BackupRequest { request: Some(request), table: serde_json::to_vec(table).unwrap_or_default().into() }
+    BackupRequest { request: Some(request), table: table.to_json().unwrap_or_default().into() }
 }
 
 impl Source for Stores {

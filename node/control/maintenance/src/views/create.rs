@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use raftduck_engine::Scratch;
+use futures::future::BoxFuture;
+use raftduck_duckdb::Scratch;
 use raftduck_model::catalog::{
     CatalogOp, Definition, History, Incremental, Materialization, ObjectKind, ObjectName, QualifiedName, Refresh,
     Storage, View,
@@ -26,34 +27,42 @@ use super::storage::{change, create_table, with_batch};
 /// After this time, every reading of the clock has another value: 400 days, one hour, one minute and one second.
 const LATER_MICROS: i64 = (400 * 86_400 + 3_661) * 1_000_000;
 
-pub async fn create(work: Execution<'_>, head: CreateMaterializedView) -> Result<DdlAnswer, StatementError> {
-    let meta = work.control.view().meta.clone();
-    meta.require(Feature::MaterializedViews)?;
-    let (name, view) = ddl::objects::new_view(work, &head.name, head.aliases.clone(), head.sql.clone()).await?;
-    if name.schema.is_temporary() {
-        return Err(StatementError::refused("a materialized view cannot be temporary", "use CREATE TEMP TABLE … AS"));
-    }
-    let key = format!("v{}", Uuid::new_v4().simple());
-    let (refresh, history) = Definer { work, meta: &meta, name: &name, view: &view, key: &key }.refresh(&head).await?;
-    let materialization = Materialization { key, time_zone: work.asked.call.settings.time_zone().to_owned(), refresh };
+pub fn create(work: Execution<'_>, head: CreateMaterializedView) -> BoxFuture<'_, Result<DdlAnswer, StatementError>> {
+    Box::pin(async move {
+        let meta = work.control.view().meta.clone();
+        meta.require(Feature::MaterializedViews)?;
+        let (name, view) = ddl::objects::new_view(work, &head.name, head.aliases.clone(), head.sql.clone()).await?;
+        if name.schema.is_temporary() {
+            return Err(StatementError::refused(
+                "a materialized view cannot be temporary",
+                "use CREATE TEMP TABLE … AS",
+            ));
+        }
+        let key = format!("v{}", Uuid::new_v4().simple());
+        let (refresh, history) =
+            Definer { work, meta: &meta, name: &name, view: &view, key: &key }.refresh(&head).await?;
+        let materialization =
+            Materialization { key, time_zone: work.asked.call.settings.time_zone().to_owned(), refresh };
 
-    let is_kept = head.existing == Existing::Keep && meta.occupant(ObjectKind::View, &name).is_some();
-    let replaces = head.existing == Existing::Replace && meta.object(ObjectKind::View, &name).is_some();
-    let history = history.filter(|_| !is_kept).map(|columns| create_table(&materialization, Storage::History, columns));
-    let key = materialization.key.clone();
-    let view = View { materialization: Some(Box::new(materialization)), ..view };
-    let mut ops = ddl::objects::creation(work, &meta, name.clone(), Definition::View(view.clone()), head.existing)?;
-    ops.extend(history);
-    // A transaction's view runs its query until it is filled, after the commit.
-    let is_filled = head.with_data && work.asked.call.transaction.is_none();
-    if is_filled && replaces {
-        ops.push(drop_view(stage(work, &key, &name, view).await?, false));
-    }
-    let done = DdlAnswer { table: None, ..ddl::apply(work, ops, "CREATE MATERIALIZED VIEW").await? };
-    if is_filled && !replaces && work.control.view().meta.materialized_view(&key).is_some() {
-        fill(work, &key, name).await?;
-    }
-    Ok(DdlAnswer { elapsed_ms: work.asked.call.meter.elapsed_ms(), ..done })
+        let is_kept = head.existing == Existing::Keep && meta.occupant(ObjectKind::View, &name).is_some();
+        let replaces = head.existing == Existing::Replace && meta.object(ObjectKind::View, &name).is_some();
+        let history =
+            history.filter(|_| !is_kept).map(|columns| create_table(&materialization, Storage::History, columns));
+        let key = materialization.key.clone();
+        let view = View { materialization: Some(Box::new(materialization)), ..view };
+        let mut ops = ddl::objects::creation(work, &meta, name.clone(), Definition::View(view.clone()), head.existing)?;
+        ops.extend(history);
+        // A transaction's view runs its query until it is filled, after the commit.
+        let is_filled = head.with_data && work.asked.call.transaction.is_none();
+        if is_filled && replaces {
+            ops.push(drop_view(stage(work, &key, &name, view).await?, false));
+        }
+        let done = DdlAnswer { table: None, ..ddl::apply(work, ops, "CREATE MATERIALIZED VIEW").await? };
+        if is_filled && !replaces && work.control.view().meta.materialized_view(&key).is_some() {
+            fill(work, &key, name).await?;
+        }
+        Ok(DdlAnswer { elapsed_ms: work.asked.call.meter.elapsed_ms(), ..done })
+    })
 }
 
 /// Creates and fills a temporary copy of the view, and returns its name. The view gets its rows, which go with the key.

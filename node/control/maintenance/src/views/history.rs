@@ -5,6 +5,7 @@
 //! at every moment, and any gateway can go on after a crash.
 
 use raftduck_cluster::catalog;
+use raftduck_legacy::WritePath;
 use raftduck_model::catalog::{CatalogOp, Expired, History, MaterializedView, Storage};
 use raftduck_model::meta::Meta;
 use raftduck_model::{Table, TableId};
@@ -12,7 +13,6 @@ use raftduck_query::materialized::record::try_lease;
 use raftduck_query::materialized::source::Source;
 use raftduck_query::{Execution, StatementError};
 use raftduck_sql::materialized::{BATCH, committed, expired, partial};
-use raftduck_write::dml::change::delete_where;
 
 use super::storage::{ViewStorage, change, dropped};
 
@@ -76,7 +76,7 @@ async fn delete_committed(work: Execution<'_>, table: TableId) -> Result<u64, St
     let deleting: Vec<_> = keepers(&cluster.meta, table).filter(|(_, history)| history.deleting.is_some()).collect();
     // They were committed together, so all have the same.
     let Some(rows) = deleting.first().and_then(|(_, history)| history.deleting.as_ref()) else { return Ok(0) };
-    let deleted = delete_where(work, &cluster, table, &expired(rows)).await?;
+    let deleted = WritePath::of(work.control).delete_where(work, &cluster, table, &expired(rows)).await?;
     let done = |(view, from): &(_, &History)| set(*view, from, History { deleting: None, ..(*from).clone() });
     change(work, deleting.iter().map(done).collect()).await?;
     Ok(deleted)

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
 use raftduck_model::catalog::MaterializedView;
@@ -20,9 +21,11 @@ const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(30);
 const REST_FACTOR: u32 = 4;
 
 /// Never returns.
-pub async fn maintain_views(control: &Control, statements: &Statements, bodies: &Bodies) {
-    // A long complete refresh must not hold up the incremental views.
-    tokio::join!(maintain(control, statements, bodies, true), maintain(control, statements, bodies, false));
+pub fn maintain_views<'a>(control: &'a Control, statements: &'a Statements, bodies: &'a Bodies) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        // A long complete refresh must not hold up the incremental views.
+        tokio::join!(maintain(control, statements, bodies, true), maintain(control, statements, bodies, false));
+    })
 }
 
 async fn maintain(control: &Control, statements: &Statements, bodies: &Bodies, are_incremental: bool) {

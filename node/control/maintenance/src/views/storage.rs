@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raftduck_cluster::catalog;
+use raftduck_legacy::WritePath;
 use raftduck_model::access::{AccessError, Rights};
 use raftduck_model::catalog::{CatalogOp, Materialization, MaterializedView, ObjectKind, QualifiedName, Storage};
 use raftduck_model::ident::quote;
@@ -10,7 +11,6 @@ use raftduck_model::meta::MetaReply;
 use raftduck_model::{Column, ColumnType, Table};
 use raftduck_query::{Execution, StatementError, StatementRequest};
 use raftduck_sql::materialized::BATCH;
-use raftduck_write::dml::change::delete_where;
 use raftduck_write::dml::insert_select::{InsertSelect, table_columns};
 
 #[derive(Clone, Copy)]
@@ -45,7 +45,7 @@ impl ViewStorage<'_> {
         let asked = self.request()?;
         let insert = InsertSelect { work: Execution { asked: &asked, ..self.work }, query };
         let positions: Vec<usize> = (0..table.columns.len()).collect();
-        let written = Box::pin(insert.write(Arc::new(table.clone()), &positions, None)).await;
+        let written = WritePath::of(self.work.control).insert(&insert, Arc::new(table.clone()), &positions).await;
         written.map(drop).map_err(|error| error.map_offset(|_| None))
     }
 
@@ -57,7 +57,7 @@ impl ViewStorage<'_> {
     pub(super) async fn delete(self, storage: Storage, condition: &str) -> Result<(), StatementError> {
         let cluster = self.work.control.view();
         let table = cluster.meta.storage(self.view, storage).ok_or_else(dropped)?;
-        delete_where(self.work, &cluster, table, condition).await.map(drop)
+        WritePath::of(self.work.control).delete_where(self.work, &cluster, table, condition).await.map(drop)
     }
 
     fn request(self) -> Result<StatementRequest, StatementError> {

@@ -1,6 +1,6 @@
 //! The types of the parameters that a client has not declared.
 
-use raftduck_engine::Scratch;
+use raftduck_duckdb::Scratch;
 use raftduck_model::ident::quote;
 use raftduck_sql::infer::{parameter, probes};
 use raftduck_sql::{Change, Insert, ParsedStatement, Tree};

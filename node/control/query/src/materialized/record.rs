@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use raftduck_cluster::keys::KeyReader;
 use raftduck_cluster::lease::Lease;
 use raftduck_cluster::route::AppendError;
@@ -42,12 +43,17 @@ pub struct Origin {
 }
 
 impl Record {
-    pub async fn load(work: Execution<'_>, view: &str) -> Result<Self, StatementError> {
-        let reader =
-            KeyReader { control: work.control, consistency: Consistency::Linearizable, deadline: work.asked.deadline };
-        let found = Box::pin(reader.get_beside(view, key(b'r', view))).await;
-        let (found, _) = found.map_err(|problem| StatementError::NoQuorum(problem.body().detail.clone()))?;
-        found.map_or(Ok(Self::default()), |found| serde_json::from_slice(&found.value).map_err(internal))
+    pub fn load<'a>(work: Execution<'a>, view: &'a str) -> BoxFuture<'a, Result<Self, StatementError>> {
+        Box::pin(async move {
+            let reader = KeyReader {
+                control: work.control,
+                consistency: Consistency::Linearizable,
+                deadline: work.asked.deadline,
+            };
+            let found = Box::pin(reader.get_beside(view, key(b'r', view))).await;
+            let (found, _) = found.map_err(|problem| StatementError::NoQuorum(problem.body().detail.clone()))?;
+            found.map_or(Ok(Self::default()), |found| serde_json::from_slice(&found.value).map_err(internal))
+        })
     }
 
     /// Fails unless this gateway still has the view's lease.

@@ -127,7 +127,7 @@ impl Segments {
 #[cfg(test)]
 mod tests {
     use arrow::array::AsArray;
-    use raftduck_engine::plain::PlainDuckDb;
+    use raftduck_duckdb::plain::PlainDuckDb;
     use raftduck_sql::materialized::in_spans;
 
     use super::*;

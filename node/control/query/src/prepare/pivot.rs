@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use arrow::array::AsArray;
+use futures::future::BoxFuture;
 use raftduck_sql::{classify, unlisted};
 use raftduck_wire::http::Partial;
 
@@ -35,41 +36,45 @@ impl ExpandedPivots {
     }
 }
 
-impl Execution<'_> {
+impl<'a> Execution<'a> {
     /// Reads the values that the query's PIVOT clauses need. Values that are written after this get no column.
-    pub async fn expand_pivots(self, text: &str) -> Result<ExpandedPivots, StatementError> {
-        let mut expanded = ExpandedPivots::default();
-        while let Some(column) = unlisted(expanded.text().unwrap_or(text)).filter(|_| expanded.steps.len() < MAX_ROUNDS)
-        {
-            let asked = StatementRequest { partial: Partial::Deny, max_rows: Some(MAX_COLUMNS), ..self.asked.clone() };
-            let work = Execution { asked: &asked, ..self };
-            let found = gather(work, || work.view_for(&column.values), &column.values).await;
-            // Most of that query is generated, so its offsets mean nothing to the user.
-            let (rows, more) = found.map_err(|error| error.map_offset(|_| None))?;
-            if more {
-                let detail = format!("the PIVOT would make more than {MAX_COLUMNS} columns");
-                return Err(StatementError::refused(
-                    detail,
-                    "name the values that are to be columns: ON c IN ('a', 'b')",
-                ));
+    pub fn expand_pivots(self, text: &'a str) -> BoxFuture<'a, Result<ExpandedPivots, StatementError>> {
+        Box::pin(async move {
+            let mut expanded = ExpandedPivots::default();
+            while let Some(column) =
+                unlisted(expanded.text().unwrap_or(text)).filter(|_| expanded.steps.len() < MAX_ROUNDS)
+            {
+                let asked =
+                    StatementRequest { partial: Partial::Deny, max_rows: Some(MAX_COLUMNS), ..self.asked.clone() };
+                let work = Execution { asked: &asked, ..self };
+                let found = gather(work, || work.view_for(&column.values), &column.values).await;
+                // Most of that query is generated, so its offsets mean nothing to the user.
+                let (rows, more) = found.map_err(|error| error.map_offset(|_| None))?;
+                if more {
+                    let detail = format!("the PIVOT would make more than {MAX_COLUMNS} columns");
+                    return Err(StatementError::refused(
+                        detail,
+                        "name the values that are to be columns: ON c IN ('a', 'b')",
+                    ));
+                }
+                let values: Vec<String> = rows
+                    .iter()
+                    .filter_map(|batch| batch.column(0).as_string_opt::<i32>())
+                    .flat_map(|texts| texts.iter().flatten().map(|text| format!("'{}'", text.replace('\'', "''"))))
+                    .collect();
+                if values.is_empty() {
+                    return Err(StatementError::statement("the PIVOT has no columns: there are no values for them"));
+                }
+                let text = expanded.text().unwrap_or(text);
+                let mut spliced = SplicedSql::default();
+                let Range { start, end } = column.column;
+                spliced.push_user(text, &(0..start)).push("(").push_user(text, &(start..end));
+                spliced.push(&format!(") IN ({})", values.join(", "))).push_user(text, &(end..text.len()));
+                // The values may be long, so the query has to stay within the limits for users' statements.
+                classify(&spliced.text)?;
+                expanded.steps.push(spliced);
             }
-            let values: Vec<String> = rows
-                .iter()
-                .filter_map(|batch| batch.column(0).as_string_opt::<i32>())
-                .flat_map(|texts| texts.iter().flatten().map(|text| format!("'{}'", text.replace('\'', "''"))))
-                .collect();
-            if values.is_empty() {
-                return Err(StatementError::statement("the PIVOT has no columns: there are no values for them"));
-            }
-            let text = expanded.text().unwrap_or(text);
-            let mut spliced = SplicedSql::default();
-            let Range { start, end } = column.column;
-            spliced.push_user(text, &(0..start)).push("(").push_user(text, &(start..end));
-            spliced.push(&format!(") IN ({})", values.join(", "))).push_user(text, &(end..text.len()));
-            // The values may be long, so the query has to stay within the limits for users' statements.
-            classify(&spliced.text)?;
-            expanded.steps.push(spliced);
-        }
-        Ok(expanded)
+            Ok(expanded)
+        })
     }
 }

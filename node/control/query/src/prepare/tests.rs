@@ -1,6 +1,6 @@
 use std::fmt::Write;
 
-use raftduck_engine::Scratch;
+use raftduck_duckdb::Scratch;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::{Params, ParsedStatement, classify};
 use serde_json::value::RawValue;

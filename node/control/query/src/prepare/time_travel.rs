@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use raftduck_engine::{Scratch, in_time_zone};
+use raftduck_duckdb::{Scratch, in_time_zone};
 use raftduck_model::meta::Meta;
 use raftduck_model::time_travel::{Origin, PastRows, Position, TimeTravel};
 use raftduck_model::{Feature, Stamp, Table};

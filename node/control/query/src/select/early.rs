@@ -11,7 +11,7 @@ use arrow::array::{Array, AsArray, RecordBatch, StringArray};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use raftduck_cluster::view::ClusterView;
-use raftduck_engine::Scratch;
+use raftduck_duckdb::Scratch;
 use raftduck_model::Table;
 use raftduck_model::meta::Meta;
 use raftduck_request::answer::Answer;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch};
-use raftduck_engine::Profile;
+use raftduck_duckdb::Profile;
 use raftduck_model::meta::Meta;
 use raftduck_request::answer::{Answer, record_batch, string_array};
 use raftduck_request::meter::{Meter, StoreTrace};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftduck_engine::{Operator, Profile};
+use raftduck_duckdb::{Operator, Profile};
 use raftduck_model::meta::Meta;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{ColumnId, Table, TableId};

@@ -56,7 +56,7 @@ impl Transfer<'_> {
         let (asked, inputs) = (self.work.asked, self.exchanged_inputs(shipment));
         let sql = shipment.query.clone().unwrap_or_else(|| select_all(shipment));
         let tables = inputs.iter().map(|input| {
-            let table = serde_json::to_vec(&input.table)?.into();
+            let table = input.table.to_json()?.into();
             Ok::<_, serde_json::Error>(ExchangedTable { table, senders: self.stores_for(input).len() as u32 })
         });
         let request = ExchangeRequest {

@@ -133,7 +133,7 @@ impl Transfer<'_> {
     async fn routed(&self, shipment: &Shipment, given: &[GivenTable]) -> Option<RoutedTable> {
         let Routing { input, column } = shipment.routing.clone()?;
         let table = self.shipped.tables.iter().find(|sent| sent.table.name == input)?.table.clone();
-        let definition = serde_json::to_vec(&table).ok()?;
+        let definition = table.to_json().ok()?;
         let given = given.iter().find(|given| given.table == definition)?.clone();
         let partitions = self.work.control.view().meta.partitioning()?.at(self.work.asked.splits);
         spawn_blocking(move || RoutedTable::split(&given, &table, column, partitions)).await.ok()?
@@ -238,7 +238,7 @@ impl Fragment<'_> {
             quarantine: shipped.quarantine,
         };
         let answer = remote::open(*work, query).await?;
-        if self.in_place.as_ref().is_some_and(InPlace::is_hashed) && answer.start.build != raftduck_engine::build() {
+        if self.in_place.as_ref().is_some_and(InPlace::is_hashed) && answer.start.build != raftduck_duckdb::build() {
             return Err(StatementError::Internal(format!("store {store} may hash rows differently")).into());
         }
         Ok(Opened { store, partitions, answer, cached })

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::ArrayRef;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{Stream, TryStreamExt};
 use raftduck_model::hash::body_digest;
 use raftduck_model::{Column, Table, TableId};
@@ -44,24 +45,26 @@ pub struct LocalQuery {
 
 impl LocalQuery {
     /// `clause` is the part of the user's statement that the query evaluates.
-    pub async fn prepare(
-        work: Execution<'_>,
-        sql: &SplicedSql,
+    pub fn prepare<'a>(
+        work: Execution<'a>,
+        sql: &'a SplicedSql,
         table: Table,
-        clause: &str,
-    ) -> Result<Self, StatementError> {
-        let mut meta = with_named_tables(&work.control.view(), &sql.text).meta;
-        Arc::make_mut(&mut meta).catalog.tables.insert(table.id, table.clone());
-        let asked = work.asked.for_part(&sql.text);
-        let query = Execution { asked: &asked, ..work }.prepare(&sql.text, &meta).await;
-        let query = query.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
-        // An object of the session may hide a stand-in.
-        let is_hidden = query.facts.tables.is_empty() && table.id != local_table([]).id;
-        if is_hidden || query.facts.tables.keys().any(|id| *id != table.id) {
-            let what = format!("a query over tables in {clause} is not supported");
-            return Err(StatementError::refused(what, "use MERGE, or a statement of its own"));
-        }
-        Ok(Self { table, sql: query.sql })
+        clause: &'a str,
+    ) -> BoxFuture<'a, Result<Self, StatementError>> {
+        Box::pin(async move {
+            let mut meta = with_named_tables(&work.control.view(), &sql.text).meta;
+            Arc::make_mut(&mut meta).catalog.tables.insert(table.id, table.clone());
+            let asked = work.asked.for_part(&sql.text);
+            let query = Execution { asked: &asked, ..work }.prepare(&sql.text, &meta).await;
+            let query = query.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
+            // An object of the session may hide a stand-in.
+            let is_hidden = query.facts.tables.is_empty() && table.id != local_table([]).id;
+            if is_hidden || query.facts.tables.keys().any(|id| *id != table.id) {
+                let what = format!("a query over tables in {clause} is not supported");
+                return Err(StatementError::refused(what, "use MERGE, or a statement of its own"));
+            }
+            Ok(Self { table, sql: query.sql })
+        })
     }
 
     pub async fn run(

@@ -96,7 +96,7 @@ mod tests {
     use std::sync::atomic::Ordering::Relaxed;
 
     use futures::FutureExt;
-    use raftduck_engine::{FairQueue, QueuePermit};
+    use raftduck_duckdb::{FairQueue, QueuePermit};
 
     use super::*;
 

@@ -24,7 +24,7 @@ mod unions;
 use std::collections::BTreeMap;
 
 use raftduck_cluster::testkit;
-use raftduck_engine::plain::PlainDuckDb;
+use raftduck_duckdb::plain::PlainDuckDb;
 use raftduck_model::meta::Meta;
 use raftduck_model::{Distribution, TableId};
 

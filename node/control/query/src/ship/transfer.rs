@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use raftduck_engine::QueryProcess;
+use raftduck_duckdb::QueryProcess;
 use raftduck_model::ident::quote;
 use raftduck_model::{Distribution, Feature, LogIndex, PartitionId, StoreId, Table};
 use raftduck_request::answer::ResultError;
@@ -196,7 +196,7 @@ impl<'a> Transfer<'a> {
                 distribution: Distribution::Random,
                 ..shipment.table.clone()
             };
-            let table = serde_json::to_vec(&table).map_err(internal)?.into();
+            let table = table.to_json().map_err(internal)?.into();
             given.push(GivenTable { table, rows: vec![keys], id: Bytes::new() });
         }
         let items = if shipment.is_distinct { "DISTINCT *" } else { "*" };
@@ -222,7 +222,7 @@ impl<'a> Transfer<'a> {
         if !self.exchanged_inputs(shipment).is_empty() {
             return self.exchange(shipment, number, &given).await.map(|()| None);
         }
-        let definition = serde_json::to_vec(&shipment.table).map_err(internal)?;
+        let definition = shipment.table.to_json().map_err(internal)?;
         // Rows that are to be cached are collected first.
         let answers = self.ask_stores(shipment, number.filter(|_| !shipment.is_cached()), &given, None).await?;
         let rows: Vec<Bytes> = answers.iter().flatten().flat_map(|answer| answer.rows.iter().cloned()).collect();

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use raftduck_engine::FairQueue;
+use raftduck_duckdb::FairQueue;
 use raftduck_formats::ReserveError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

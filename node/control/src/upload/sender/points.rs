@@ -3,6 +3,7 @@
 use futures::future::BoxFuture;
 use raftduck_cluster::catalog::with_current_catalog;
 use raftduck_formats::MESSAGE_BYTES;
+use raftduck_legacy::WritePath;
 use raftduck_model::table::point;
 use raftduck_model::{OnConflict, Table};
 use raftduck_query::RequestContext;
@@ -10,7 +11,7 @@ use raftduck_request::caller::{Caller, Role};
 use raftduck_request::meter::{Meter, Stage};
 use raftduck_request::problem::Problem;
 use raftduck_write::computed::Evaluator;
-use raftduck_write::dml::points::merge_points;
+use raftduck_write::dml::points::{Points, merge_points};
 use tracing::Instrument;
 
 use crate::upload::{Upload, staleness};
@@ -53,7 +54,9 @@ impl Upload<'_> {
         // It continues if the sender times out, since it has to merge its rows with those of the sender's retry.
         let merge = async move {
             let _room = room;
-            let merged = merge_points(&owned.control, &owned.statements, call, &table, &rows, &key, &sent).await;
+            let points = Points { table: &table, rows: &rows, key: &key, sent: &sent };
+            let append = WritePath::of(&owned.control).append_points();
+            let merged = merge_points(&owned.control, &owned.statements, call, points, append).await;
             merged.map(|()| rows.num_rows() as u64)
         };
         gateway.writes.spawn(merge.in_current_span()).await.map_err(|error| Problem::internal(&error))?

@@ -1,5 +1,6 @@
 //! Alters a table so that it accepts the rows of a request.
 
+use futures::future::BoxFuture;
 use raftduck_cluster::control::Control;
 use raftduck_model::catalog::TableChange;
 use raftduck_model::table::{ColumnChange, Conversion};
@@ -14,33 +15,39 @@ use super::refused;
 
 /// Takes one step from `table` to `wanted`: a change that needs validation, or else all others. Does nothing if
 /// another request changes the table first.
-pub async fn evolve(
-    control: &Control,
-    statements: &Statements,
+pub fn evolve<'a>(
+    control: &'a Control,
+    statements: &'a Statements,
     mut call: RequestContext,
-    table: &Table,
-    wanted: &Table,
+    table: &'a Table,
+    wanted: &'a Table,
     deadline: Instant,
-) -> Result<(), Problem> {
-    let view = control.view();
-    view.meta.require(Feature::AlterColumns).map_err(refused)?;
-    let Some(table) = view.meta.tables.get(&table.id).filter(|now| now.version == table.version) else { return Ok(()) };
-    call.unguard(table.qualified_name());
-    // Only the validation is run as a statement.
-    let scan = Statement::parse(&format!("FROM {}", table.qualified_name().sql()))?;
-    let asked =
-        &StatementRequest { deadline, ..StatementRequest::new(&scan, Default::default(), &Default::default(), call)? };
-    let attempt = Attempt { work: Execution { statements, control, asked }, view: &view, table };
-    attempt.work.authorize_definition(&table.qualified_name())?;
-    let mut changes = Vec::new();
-    for (old, new) in table.columns.iter().zip(&wanted.columns).filter(|(old, new)| old.kind != new.kind) {
-        let change = ColumnChange::SetType { kind: new.kind.clone(), conversion: Conversion::Exact };
-        if change.needs_validation(old) {
-            return Ok(attempt.change(&old.name, change).await.map(drop)?);
+) -> BoxFuture<'a, Result<(), Problem>> {
+    Box::pin(async move {
+        let view = control.view();
+        view.meta.require(Feature::AlterColumns).map_err(refused)?;
+        let Some(table) = view.meta.tables.get(&table.id).filter(|now| now.version == table.version) else {
+            return Ok(());
+        };
+        call.unguard(table.qualified_name());
+        // Only the validation is run as a statement.
+        let scan = Statement::parse(&format!("FROM {}", table.qualified_name().sql()))?;
+        let asked = &StatementRequest {
+            deadline,
+            ..StatementRequest::new(&scan, Default::default(), &Default::default(), call)?
+        };
+        let attempt = Attempt { work: Execution { statements, control, asked }, view: &view, table };
+        attempt.work.authorize_definition(&table.qualified_name())?;
+        let mut changes = Vec::new();
+        for (old, new) in table.columns.iter().zip(&wanted.columns).filter(|(old, new)| old.kind != new.kind) {
+            let change = ColumnChange::SetType { kind: new.kind.clone(), conversion: Conversion::Exact };
+            if change.needs_validation(old) {
+                return Ok(attempt.change(&old.name, change).await.map(drop)?);
+            }
+            changes.push(TableChange::AlterColumn { column: old.name.clone(), change });
         }
-        changes.push(TableChange::AlterColumn { column: old.name.clone(), change });
-    }
-    let added = wanted.columns.iter().skip(table.columns.len()).cloned();
-    changes.extend(added.map(|column| TableChange::AddColumn { column, if_not_exists: false }));
-    Ok(attempt.apply(changes).await.map(drop)?)
+        let added = wanted.columns.iter().skip(table.columns.len()).cloned();
+        changes.extend(added.map(|column| TableChange::AddColumn { column, if_not_exists: false }));
+        Ok(attempt.apply(changes).await.map(drop)?)
+    })
 }

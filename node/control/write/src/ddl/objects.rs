@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog::definitions::ScratchDialect;
 use raftduck_formats::names::distinct;
 use raftduck_model::Table;
@@ -26,10 +27,12 @@ use super::{altered_sequence, apply};
 use crate::alter::indexes;
 use crate::definition::is_jsonb;
 
-pub async fn run(work: Execution<'_>, statement: CatalogStatement) -> Result<DdlAnswer, StatementError> {
-    let done = statement.tag();
-    let ops = Planner { work, meta: work.control.view().meta.clone() }.ops(statement).await?;
-    apply(work, ops, done).await
+pub fn run(work: Execution<'_>, statement: CatalogStatement) -> BoxFuture<'_, Result<DdlAnswer, StatementError>> {
+    Box::pin(async move {
+        let done = statement.tag();
+        let ops = Planner { work, meta: work.control.view().meta.clone() }.ops(statement).await?;
+        apply(work, ops, done).await
+    })
 }
 
 /// The full name and the definition of a view that the statement creates.

@@ -15,7 +15,7 @@ use super::columns::{check_settable, positions};
 /// The new values by the positions of their columns.
 pub(crate) type Assignments = BTreeMap<usize, NewValue>;
 
-pub(crate) enum NewValue {
+pub enum NewValue {
     /// An expression in the user's statement.
     Written(Range<usize>),
     Generated(String),

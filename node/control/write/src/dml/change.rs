@@ -6,11 +6,10 @@
 //! its rows since the query. At REPEATABLE READ that is an error. Otherwise the statement searches again: for the rows
 //! that are left if it decides about each row independently, or else for all, after it has undone its writes.
 
-mod condition;
-pub(crate) mod merge;
-pub(crate) mod plan;
+pub mod merge;
+pub mod plan;
 mod recheck;
-pub(crate) mod search;
+pub mod search;
 pub(crate) mod spans;
 
 use std::collections::BTreeMap;
@@ -24,7 +23,6 @@ use raftduck_model::{PartitionId, Slot};
 use raftduck_query::gather::{gather, next_rows, open};
 use raftduck_query::{Execution, Snapshot, StatementError};
 
-pub use self::condition::delete_where;
 use self::plan::{Plan, Planner, SpooledPlan};
 use self::recheck::FoundKeys;
 use self::search::Search;

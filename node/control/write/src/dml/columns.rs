@@ -9,7 +9,7 @@ use raftduck_query::request::ColumnCast;
 use raftduck_rows::{arrow_schema, draft};
 
 /// The position of the table column for each value of a row.
-pub(crate) fn positions(table: &Table, named: Option<&[String]>) -> Result<Vec<usize>, StatementError> {
+pub fn positions(table: &Table, named: Option<&[String]>) -> Result<Vec<usize>, StatementError> {
     let Some(named) = named else {
         return Ok((0..table.columns.len()).filter(|at| table.columns[*at].generated.is_none()).collect());
     };
@@ -30,7 +30,7 @@ pub(crate) fn positions(table: &Table, named: Option<&[String]>) -> Result<Vec<u
 
 /// The SQL before and after the rows that makes them the table's columns, in its order. DuckDB casts the values, and
 /// columns that are not named get their literal defaults.
-pub(crate) fn casts_around(table: &Table, positions: &[usize], cast: ColumnCast) -> (String, String) {
+pub fn casts_around(table: &Table, positions: &[usize], cast: ColumnCast) -> (String, String) {
     let given = |position: usize| positions.iter().position(|named| *named == position);
     let column = |(position, column): (usize, &Column)| {
         let value = match (given(position), &column.default) {

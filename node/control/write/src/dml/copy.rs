@@ -11,7 +11,7 @@ use raftduck_sql::head::Files;
 use raftduck_wire::http::RowsAnswer;
 
 mod export;
-pub(crate) mod import;
+pub mod import;
 pub(super) mod listing;
 mod reader;
 
@@ -27,7 +27,7 @@ pub(crate) async fn export(work: Execution<'_>, query: &str, files: &Files) -> R
 }
 
 /// Files belong to no table: a location may have the exports and backups of any.
-pub(crate) fn authorize(work: Execution<'_>) -> Result<(), StatementError> {
+pub fn authorize(work: Execution<'_>) -> Result<(), StatementError> {
     work.asked.call.bearer.check_unlimited(Role::Write, "use COPY with files").map_err(StatementError::Forbidden)
 }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arrow::array::RecordBatch;
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog::{self, ChangeError};
 use raftduck_cluster::route::{AppendError, Failure, PermanentFailure};
 use raftduck_cluster::transaction::{Commit, CommitKey, Transaction};
@@ -20,7 +22,7 @@ use uuid::Uuid;
 
 use super::insert_select::{InsertSelect, table_columns};
 use super::statement::WriteStatement;
-use crate::{ddl, definition, key, legacy};
+use crate::{ddl, definition, key};
 
 /// The least time for renaming or dropping a new table once its rows were written, or could not be.
 const CLEANUP_TIME: Duration = Duration::from_secs(10);
@@ -28,34 +30,100 @@ const NOT_MADE: &str = "the query's rows could not all be written, so there is n
 const NOT_FILLED: &str =
     "may have been made and has not all of the query's rows: drop it if it is there, and send the statement again";
 
-/// CREATE TABLE … AS. If it fails, the table does not exist.
-pub(crate) async fn create(work: Execution<'_>, head: &CreateTable) -> Result<RowsAnswer, StatementError> {
-    let insert = InsertSelect { work, query: &head.sql };
-    insert.check_key()?;
-    let name = work.new_name(&head.name).await?;
-    if let Some(answer) = insert.existing(head, &name).await? {
-        return Ok(answer);
+/// How a new table gets its rows.
+pub trait Filling: Sync {
+    /// Whether the table can be created and filled in one transaction.
+    fn is_atomic(&self) -> bool;
+
+    /// The number of rows, if an earlier attempt under the statement's key has filled this table.
+    fn earlier<'a>(
+        &'a self,
+        insert: &'a InsertSelect<'a>,
+        table: &'a Table,
+    ) -> BoxFuture<'a, Result<Option<u64>, StatementError>>;
+
+    /// Writes the query's rows. `rows` are those rows, if they fit into memory.
+    fn fill<'a>(
+        &'a self,
+        insert: &'a InsertSelect<'a>,
+        table: Arc<Table>,
+        positions: &'a [usize],
+        rows: Option<RecordBatch>,
+    ) -> BoxFuture<'a, Result<RowsAnswer, StatementError>>;
+}
+
+/// Fills a table in a transaction.
+pub struct Atomically;
+
+impl Filling for Atomically {
+    fn is_atomic(&self) -> bool {
+        true
     }
-    let made = match work.asked.call.transaction {
-        None if !legacy::is_needed(work.control, None) => Box::pin(insert.make_atomically(head, &name)).await,
-        _ => insert.make(head, &name).await,
-    };
-    // Another request has taken the name, perhaps an attempt under the same key.
-    let is_taken = matches!(&made, Err(StatementError::Change(ChangeError::Refused(MetaError::TableExists { .. }))));
-    let found = if is_taken { insert.existing(head, &name).await? } else { None };
-    found.map_or(made, Ok)
+
+    fn earlier<'a>(
+        &'a self,
+        insert: &'a InsertSelect<'a>,
+        table: &'a Table,
+    ) -> BoxFuture<'a, Result<Option<u64>, StatementError>> {
+        Box::pin(async move {
+            if insert.work.asked.call.transaction.is_some() {
+                return Ok(None);
+            }
+            let table = Arc::new(table.clone());
+            Ok(WriteStatement::new(insert.work, &table).begin().await?.earlier().await?.map(|done| done.rows))
+        })
+    }
+
+    fn fill<'a>(
+        &'a self,
+        insert: &'a InsertSelect<'a>,
+        table: Arc<Table>,
+        positions: &'a [usize],
+        rows: Option<RecordBatch>,
+    ) -> BoxFuture<'a, Result<RowsAnswer, StatementError>> {
+        insert.write(table, positions, rows)
+    }
+}
+
+/// CREATE TABLE … AS. If it fails, the table does not exist.
+pub fn create<'a>(
+    work: Execution<'a>,
+    head: &'a CreateTable,
+    filling: &'a dyn Filling,
+) -> BoxFuture<'a, Result<RowsAnswer, StatementError>> {
+    Box::pin(async move {
+        let insert = InsertSelect { work, query: &head.sql };
+        let name = work.new_name(&head.name).await?;
+        if let Some(answer) = insert.existing(head, &name, filling).await? {
+            return Ok(answer);
+        }
+        let made = match work.asked.call.transaction {
+            None if filling.is_atomic() => Box::pin(insert.make_atomically(head, &name)).await,
+            _ => insert.make(head, &name, filling).await,
+        };
+        // Another request has taken the name, perhaps an attempt under the same key.
+        let is_taken =
+            matches!(&made, Err(StatementError::Change(ChangeError::Refused(MetaError::TableExists { .. }))));
+        let found = if is_taken { insert.existing(head, &name, filling).await? } else { None };
+        found.map_or(made, Ok)
+    })
 }
 
 impl InsertSelect<'_> {
     /// The answer if a table of this name exists already; none if there is no such table.
-    async fn existing(&self, head: &CreateTable, name: &QualifiedName) -> Result<Option<RowsAnswer>, StatementError> {
+    async fn existing(
+        &self,
+        head: &CreateTable,
+        name: &QualifiedName,
+        filling: &dyn Filling,
+    ) -> Result<Option<RowsAnswer>, StatementError> {
         let meta = self.work.control.view().meta.clone();
         meta.bucket_count().ok_or(StatementError::NotReady)?;
         let Some(there) = meta.table_named(name) else {
             meta.check_vacant(ObjectKind::Table, name)?;
             return Ok(None);
         };
-        match self.created(there).await? {
+        match filling.earlier(self, there).await? {
             Some(rows) => Ok(Some(RowsAnswer { created: true, ..self.work.asked.rows_answer(there, rows, true) })),
             None if head.existing == Existing::Keep => Ok(Some(self.work.asked.rows_answer(there, 0, false))),
             None if head.existing == Existing::Replace => Ok(meta.require(Feature::Catalog).map(|()| None)?),
@@ -71,7 +139,7 @@ impl InsertSelect<'_> {
         let transaction = Arc::new(Transaction::new(control, asked.call.caller.number(), Some(home)));
         asked.call.transaction = Some(transaction.clone());
         let work = Execution { control: &control.within(Some(transaction.clone())), asked: &asked, ..self.work };
-        let made = InsertSelect { work, query: self.query }.make(head, full).await?;
+        let made = InsertSelect { work, query: self.query }.make(head, full, &Atomically).await?;
         let table = work.control.view().meta.table_named(full).cloned().ok_or(WriteError::Aborted)?;
         let name = key.map_or_else(|| key::generate(home), str::to_owned);
         let key = CommitKey { home, key: key::registered_as(&name, &table), body: key::committed_body(asked.digest()) };
@@ -81,7 +149,12 @@ impl InsertSelect<'_> {
         }
     }
 
-    async fn make(&self, head: &CreateTable, full: &QualifiedName) -> Result<RowsAnswer, StatementError> {
+    async fn make(
+        &self,
+        head: &CreateTable,
+        full: &QualifiedName,
+        filling: &dyn Filling,
+    ) -> Result<RowsAnswer, StatementError> {
         let Execution { control, asked, .. } = self.work;
         let mut found = self.known_columns().await?;
         if head.aliases.len() > found.len() {
@@ -115,13 +188,7 @@ impl InsertSelect<'_> {
         let written = match catalog::change(control, None, command, asked.deadline).await {
             Ok(MetaReply::Table { table }) => {
                 let table = Arc::new(Table { name: name.clone(), ..table });
-                match rows {
-                    // The table is dropped if this is cancelled.
-                    None if legacy::is_needed(control, None) => {
-                        asked.unless_cancelled(self.stream(table, &positions)).await.unwrap_or_else(Err)
-                    }
-                    rows => self.write(table, &positions, rows).await,
-                }
+                filling.fill(self, table, &positions, rows).await
             }
             Ok(_) => return Err(StatementError::Internal("the catalog did not return the new table".to_owned())),
             Err(error @ (ChangeError::Unsettled(_) | ChangeError::Unknown)) => Err(error.into()),
@@ -171,21 +238,6 @@ impl InsertSelect<'_> {
             Ok(_) | Err(ChangeError::Unsettled(_)) => Err(failed),
             Err(_) => Err(ChangeError::Unknown.into()),
         }
-    }
-
-    /// The number of rows, if an earlier attempt under the statement's key has created this table.
-    async fn created(&self, table: &Table) -> Result<Option<u64>, StatementError> {
-        if self.work.asked.call.transaction.is_some() {
-            return Ok(None);
-        }
-        if !legacy::is_needed(self.work.control, None) {
-            let table = Arc::new(table.clone());
-            match WriteStatement::new(self.work, &table).begin().await?.earlier().await {
-                Err(WriteError::KeyOfEarlierLevel) => {}
-                earlier => return Ok(earlier?.map(|done| done.rows)),
-            }
-        }
-        self.created_in_parts(table).await
     }
 
     /// Whether the query reads a table that has a TIMESTAMPTZ.

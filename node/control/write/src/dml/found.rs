@@ -16,7 +16,7 @@ use super::blocking::compute;
 use super::columns::conform;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RowId {
+pub struct RowId {
     pub partition: PartitionId,
     /// The log entry that wrote the row.
     pub entry: u64,
@@ -24,7 +24,7 @@ pub(crate) struct RowId {
     pub place: u32,
 }
 
-pub(crate) struct FoundRows {
+pub struct FoundRows {
     /// None for a row that a MERGE inserts.
     pub ids: Vec<Option<RowId>>,
     /// The rows with the table's columns. Empty if the query has only ids.
@@ -54,17 +54,17 @@ impl FoundRows {
         compute(is_small, read).await?
     }
 
-    pub(crate) fn id(&self, row: u32) -> Option<RowId> {
+    pub fn id(&self, row: u32) -> Option<RowId> {
         self.ids.get(row as usize).copied().flatten()
     }
 
     /// Whether a MERGE deletes the row.
-    pub(crate) fn is_deleted(&self, row: u32) -> bool {
+    pub fn is_deleted(&self, row: u32) -> bool {
         self.actions.as_ref().is_some_and(|all| all.value(row as usize) == "DELETE")
     }
 
     /// The sizes of the new rows. Fails if one is too large.
-    pub(crate) fn sizes(&self) -> Result<Vec<u64>, StatementError> {
+    pub fn sizes(&self) -> Result<Vec<u64>, StatementError> {
         let sizes = row_sizes(&self.values);
         if sizes.iter().any(|size| *size > MOST_ROW_BYTES) {
             let detail = format!("a row would take more than {} MiB: split its long values", MOST_ROW_BYTES >> 20);
@@ -74,7 +74,7 @@ impl FoundRows {
     }
 
     /// The rows as RETURNING sees them.
-    pub(crate) fn returned(&self) -> Result<RecordBatch, StatementError> {
+    pub fn returned(&self) -> Result<RecordBatch, StatementError> {
         let actions = self.actions.clone().map(|actions| Arc::new(actions) as ArrayRef);
         let columns = self.values.columns().iter().cloned().chain(actions);
         RecordBatch::try_from_iter(columns.map(|column| ("", column))).map_err(internal)

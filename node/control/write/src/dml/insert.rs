@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arrow::array::RecordBatch;
-use raftduck_engine::{Scratch, in_time_zone};
+use raftduck_duckdb::{Scratch, in_time_zone};
 use raftduck_model::Table;
 use raftduck_model::catalog::SearchPath;
 use raftduck_model::meta::Meta;
@@ -45,7 +45,7 @@ pub(crate) async fn evaluate(work: Execution<'_>, head: &Insert) -> Result<(Arc<
 }
 
 /// Evaluates the rows, and passes them to `then` on a thread that may block.
-pub(crate) async fn with_rows<T: Send + 'static>(
+pub async fn with_rows<T: Send + 'static>(
     work: Execution<'_>,
     head: &Insert,
     table: &Arc<Table>,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
+use futures::future::BoxFuture;
 use raftduck_formats::names::distinct;
 use raftduck_model::{Column, Table};
 use raftduck_query::error::internal;
@@ -30,7 +31,7 @@ pub struct InsertSelect<'a> {
 
 impl InsertSelect<'_> {
     /// The table columns that the query's columns are written to.
-    pub(crate) async fn positions(&self, table: &Table, head: &Insert) -> Result<Vec<usize>, StatementError> {
+    pub async fn positions(&self, table: &Table, head: &Insert) -> Result<Vec<usize>, StatementError> {
         if head.by_name {
             let names: Vec<String> = self.known_columns().await?.into_iter().map(|(name, _)| name).collect();
             return positions(table, Some(&names));
@@ -54,13 +55,15 @@ impl InsertSelect<'_> {
     }
 
     /// The names and types of the query's columns. Fails with DuckDB's error if DuckDB refuses the query.
-    pub async fn known_columns(&self) -> Result<Vec<(String, String)>, StatementError> {
-        if let Some(columns) = self.columns().await? {
-            return Ok(columns);
-        }
-        // Running the query gives the error.
-        self.rows("SELECT * FROM (", "\n)").await?;
-        Err(StatementError::statement("the query's columns are unknown"))
+    pub fn known_columns(&self) -> BoxFuture<'_, Result<Vec<(String, String)>, StatementError>> {
+        Box::pin(async move {
+            if let Some(columns) = self.columns().await? {
+                return Ok(columns);
+            }
+            // Running the query gives the error.
+            self.rows("SELECT * FROM (", "\n)").await?;
+            Err(StatementError::statement("the query's columns are unknown"))
+        })
     }
 
     /// The names and types of the query's columns; none if DuckDB refuses the query.
@@ -73,13 +76,15 @@ impl InsertSelect<'_> {
 
     /// Runs the query and converts its rows to the table's columns. `positions` has the table column of each query
     /// column.
-    pub(crate) async fn typed_rows(
-        &self,
-        table: &Arc<Table>,
-        positions: &[usize],
-    ) -> Result<RecordBatch, StatementError> {
-        let (before, after) = casts_around(table, positions, self.work.asked.column_cast());
-        conformed(self.work, self.rows(&before, &after).await?, table, positions).await
+    pub fn typed_rows<'a>(
+        &'a self,
+        table: &'a Arc<Table>,
+        positions: &'a [usize],
+    ) -> BoxFuture<'a, Result<RecordBatch, StatementError>> {
+        Box::pin(async move {
+            let (before, after) = casts_around(table, positions, self.work.asked.column_cast());
+            conformed(self.work, self.rows(&before, &after).await?, table, positions).await
+        })
     }
 
     /// Runs the query within a larger statement.
@@ -99,7 +104,7 @@ impl InsertSelect<'_> {
 }
 
 /// Converts a query's rows to the table's columns.
-pub(crate) async fn conformed(
+pub async fn conformed(
     work: Execution<'_>,
     rows: Vec<RecordBatch>,
     table: &Arc<Table>,

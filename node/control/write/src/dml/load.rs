@@ -21,14 +21,14 @@ use crate::atomic::{Atomic, Extent};
 const INLINE_BYTES: usize = 64 << 10;
 
 /// Who decides about rows whose primary keys are taken.
-pub(crate) enum Conflicts {
+pub enum Conflicts {
     AtApply(OnConflict),
     /// The gateway, since the outcome depends on the stored rows, or has to be returned.
     Resolved(Box<Resolver>),
 }
 
 /// Takes rows that have a table's columns.
-pub(crate) trait Sink: Send {
+pub trait Sink: Send {
     fn push(&mut self, rows: RecordBatch) -> impl Future<Output = Result<(), StatementError>> + Send;
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, RecordBatch, StructArray, UInt32Array};
 use arrow::compute::concat_batches;
 use arrow::datatypes::UInt32Type;
+use futures::future::BoxFuture;
 use futures::stream;
 use raftduck_cluster::route::WriteMode;
 use raftduck_cluster::route::split::{cut, partitions_of, row_sizes, slices};
@@ -38,13 +39,13 @@ use crate::atomic::{Atomic, Extent};
 use crate::computed::Evaluator;
 use crate::unique::{has_whole_key, with_whole_key};
 
-pub(crate) mod lookup;
+pub mod lookup;
 
 /// The name of the new row in the clause.
 pub(crate) const EXCLUDED: &str = "excluded";
 const POSITION: &str = "position of the new row";
 
-pub(crate) struct Resolver {
+pub struct Resolver {
     pub table: Arc<Table>,
     /// The positions of the keys whose conflicts it handles. DO UPDATE has one.
     arbiters: Vec<Vec<usize>>,
@@ -54,7 +55,7 @@ pub(crate) struct Resolver {
 }
 
 /// What is written for new rows.
-pub(crate) struct Resolved {
+pub struct Resolved {
     /// The new rows, and then the updated ones.
     pub values: RecordBatch,
     /// For a new row, the row of `values` to write and the one that it replaces. Skipped rows are missing.
@@ -179,55 +180,57 @@ impl Resolver {
     }
 
     /// Finds out what to write for the `wanted` rows.
-    pub(crate) async fn resolve(
-        &self,
-        work: Execution<'_>,
-        rows: &RecordBatch,
+    pub fn resolve<'a>(
+        &'a self,
+        work: Execution<'a>,
+        rows: &'a RecordBatch,
         wanted: Vec<u32>,
-    ) -> Result<Resolved, StatementError> {
-        let (mut arbiters, new) = (Vec::new(), take(rows, wanted.clone())?);
-        for key in &self.arbiters {
-            let stored = lookup::stored_rows(work, &self.table, key, &with_whole_key(&new, key)?).await?;
-            arbiters.push((key, keys_of(rows, key)?, keys_of(&stored.values, key)?, stored));
-        }
-        // The stored row with each key, until a new row has met it or has taken the key.
-        let mut holders: HashMap<(usize, &[u8]), Option<u32>> = HashMap::new();
-        for (arbiter, (_, _, stored, _)) in arbiters.iter().enumerate() {
-            holders.extend(stored.iter().zip(0..).map(|(key, row)| ((arbiter, key), Some(row))));
-        }
-        let (mut writes, mut met) = (HashMap::new(), BTreeMap::new());
-        for row in wanted {
-            let whole = arbiters.iter().enumerate().filter(|(_, (key, ..))| has_whole_key(rows, key, row));
-            let keys: Vec<_> =
-                whole.filter_map(|(arbiter, (_, new, ..))| Some((arbiter, new.get(row as usize)?))).collect();
-            if let Some(holder) = keys.iter().find_map(|key| Some(holders.get_mut(key)?.take())) {
-                met.extend(holder.map(|stored| (row, stored)));
-            } else {
-                holders.extend(keys.into_iter().map(|key| (key, None)));
-                writes.insert(row, (row, None));
+    ) -> BoxFuture<'a, Result<Resolved, StatementError>> {
+        Box::pin(async move {
+            let (mut arbiters, new) = (Vec::new(), take(rows, wanted.clone())?);
+            for key in &self.arbiters {
+                let stored = lookup::stored_rows(work, &self.table, key, &with_whole_key(&new, key)?).await?;
+                arbiters.push((key, keys_of(rows, key)?, keys_of(&stored.values, key)?, stored));
             }
-        }
-        let Some((key, _, _, stored)) = arbiters.first().filter(|_| self.update.is_some()) else {
-            return Ok(Resolved { values: rows.clone(), writes });
-        };
-        let old = take(&stored.values, met.values().copied())?;
-        // Before the clause sees them, since its errors may quote them.
-        work.check_rows(&self.table, &old, &self.permit.tests(RowTest::Using(Privileges::UPDATE))).await?;
-        let (positions, updated) = self.updated(work, &old, rows, met.keys().copied().collect()).await?;
-        work.check_rows(&self.table, &updated, &self.permit.tests(RowTest::Check(Privileges::UPDATE))).await?;
-        let fixed: Vec<usize> = key.iter().copied().chain(self.table.key()).collect();
-        let (before, after) = (keys_of(&stored.values, &fixed)?, keys_of(&updated, &fixed)?);
-        for ((position, key), row) in positions.into_iter().zip(after.iter()).zip(rows.num_rows() as u32..) {
-            let old = met.remove(&position).ok_or_else(not_one_value)?;
-            if before.get(old as usize) != Some(key) {
-                return Err(StatementError::refused(
-                    "ON CONFLICT cannot change a row's primary key, partition key or conflict target",
-                    "use MERGE, or DELETE the row and INSERT it again",
-                ));
+            // The stored row with each key, until a new row has met it or has taken the key.
+            let mut holders: HashMap<(usize, &[u8]), Option<u32>> = HashMap::new();
+            for (arbiter, (_, _, stored, _)) in arbiters.iter().enumerate() {
+                holders.extend(stored.iter().zip(0..).map(|(key, row)| ((arbiter, key), Some(row))));
             }
-            writes.insert(position, (row, stored.id(old)));
-        }
-        Ok(Resolved { values: concat_batches(updated.schema_ref(), [rows, &updated]).map_err(internal)?, writes })
+            let (mut writes, mut met) = (HashMap::new(), BTreeMap::new());
+            for row in wanted {
+                let whole = arbiters.iter().enumerate().filter(|(_, (key, ..))| has_whole_key(rows, key, row));
+                let keys: Vec<_> =
+                    whole.filter_map(|(arbiter, (_, new, ..))| Some((arbiter, new.get(row as usize)?))).collect();
+                if let Some(holder) = keys.iter().find_map(|key| Some(holders.get_mut(key)?.take())) {
+                    met.extend(holder.map(|stored| (row, stored)));
+                } else {
+                    holders.extend(keys.into_iter().map(|key| (key, None)));
+                    writes.insert(row, (row, None));
+                }
+            }
+            let Some((key, _, _, stored)) = arbiters.first().filter(|_| self.update.is_some()) else {
+                return Ok(Resolved { values: rows.clone(), writes });
+            };
+            let old = take(&stored.values, met.values().copied())?;
+            // Before the clause sees them, since its errors may quote them.
+            work.check_rows(&self.table, &old, &self.permit.tests(RowTest::Using(Privileges::UPDATE))).await?;
+            let (positions, updated) = self.updated(work, &old, rows, met.keys().copied().collect()).await?;
+            work.check_rows(&self.table, &updated, &self.permit.tests(RowTest::Check(Privileges::UPDATE))).await?;
+            let fixed: Vec<usize> = key.iter().copied().chain(self.table.key()).collect();
+            let (before, after) = (keys_of(&stored.values, &fixed)?, keys_of(&updated, &fixed)?);
+            for ((position, key), row) in positions.into_iter().zip(after.iter()).zip(rows.num_rows() as u32..) {
+                let old = met.remove(&position).ok_or_else(not_one_value)?;
+                if before.get(old as usize) != Some(key) {
+                    return Err(StatementError::refused(
+                        "ON CONFLICT cannot change a row's primary key, partition key or conflict target",
+                        "use MERGE, or DELETE the row and INSERT it again",
+                    ));
+                }
+                writes.insert(position, (row, stored.id(old)));
+            }
+            Ok(Resolved { values: concat_batches(updated.schema_ref(), [rows, &updated]).map_err(internal)?, writes })
+        })
     }
 
     /// Evaluates the clause for stored rows, which conflict with the new rows at these positions. Returns the rows that

@@ -10,12 +10,13 @@ use std::sync::Arc;
 
 use arrow::array::{Array, RecordBatch, make_comparator};
 use arrow::compute::{SortOptions, interleave};
+use futures::future::BoxFuture;
 use raftduck_cluster::catalog::newest_view;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::route::split::{cut, partitions_of, row_sizes, slices, split};
-use raftduck_cluster::route::{Order, Part, Spread, WriteMode};
+use raftduck_cluster::route::{Part, Spread, WriteMode};
 use raftduck_cluster::write_error::WriteError;
-use raftduck_model::{KeyDigest, PartitionId, Partitioning, Table};
+use raftduck_model::{PartitionId, Partitioning, Table};
 use raftduck_query::error::internal;
 use raftduck_query::{
     Execution, Options, Params, RequestContext, Statement, StatementError, StatementRequest, Statements,
@@ -31,39 +32,52 @@ use super::statement::WriteStatement;
 use super::turn::take_turn;
 use crate::atomic::Extent;
 use crate::computed::Evaluator;
-use crate::legacy;
 
 /// The two sources of a merged value, as indices for [`interleave`].
 const NEW: usize = 0;
 const STORED: usize = 1;
 
-/// Merges rows that have the table's columns. `key` are the positions of the columns that identify a point, and
-/// `sent` of those that do not merely hold defaults. A repetition changes nothing, so it needs no idempotency key.
+/// Writes parts that were split by this map. Says of each whether it is written, or has met a concurrent change.
+pub type Append =
+    for<'a> fn(Execution<'a>, &'a Arc<Table>, Partitioning, Vec<Part>) -> BoxFuture<'a, Result<Vec<bool>, Problem>>;
+
+/// Rows that have the table's columns.
+pub struct Points<'a> {
+    pub table: &'a Arc<Table>,
+    pub rows: &'a RecordBatch,
+    /// The positions of the columns that identify a point.
+    pub key: &'a [usize],
+    /// The positions of the columns that do not merely hold defaults.
+    pub sent: &'a [usize],
+}
+
+/// Merges points into their table. A repetition changes nothing, so it needs no idempotency key.
 ///
 /// # Errors
 /// Some points may be written after any error.
-pub async fn merge_points(
-    control: &Control,
-    statements: &Statements,
+pub fn merge_points<'a>(
+    control: &'a Control,
+    statements: &'a Statements,
     call: RequestContext,
-    table: &Arc<Table>,
-    rows: &RecordBatch,
-    key: &[usize],
-    sent: &[usize],
-) -> Result<(), Problem> {
-    // Only the text's digest is used: if a lookup crashes a store, that quarantines no other table.
-    let statement = Statement::parse(&format!("SELECT 'points of table {}'", table.id))?;
-    let request = StatementRequest::new(&statement, Params::default(), &Options::default(), call)?;
-    let request = StatementRequest { deadline: control.deadline(), ..request };
-    let map = control.view().meta.partitioning().ok_or(StatementError::NotReady)?;
-    let work = Execution { statements, control, asked: &request };
-    let merge = Merge { work, table, key, sent, map };
-    let mut before = 0;
-    for rows in slices(rows, LOOKUP_BYTES) {
-        merge.write(&rows).await.map_err(|problem| renumbered(problem, |row| before + row))?;
-        before += rows.num_rows();
-    }
-    Ok(())
+    points: Points<'a>,
+    append: Append,
+) -> BoxFuture<'a, Result<(), Problem>> {
+    Box::pin(async move {
+        let Points { table, rows, key, sent } = points;
+        // Only the text's digest is used: if a lookup crashes a store, that quarantines no other table.
+        let statement = Statement::parse(&format!("SELECT 'points of table {}'", table.id))?;
+        let request = StatementRequest::new(&statement, Params::default(), &Options::default(), call)?;
+        let request = StatementRequest { deadline: control.deadline(), ..request };
+        let map = control.view().meta.partitioning().ok_or(StatementError::NotReady)?;
+        let work = Execution { statements, control, asked: &request };
+        let merge = Merge { work, table, key, sent, map, append };
+        let mut before = 0;
+        for rows in slices(rows, LOOKUP_BYTES) {
+            merge.write(&rows).await.map_err(|problem| renumbered(problem, |row| before + row))?;
+            before += rows.num_rows();
+        }
+        Ok(())
+    })
 }
 
 struct Merge<'a> {
@@ -72,6 +86,7 @@ struct Merge<'a> {
     key: &'a [usize],
     sent: &'a [usize],
     map: Partitioning,
+    append: Append,
 }
 
 /// A point that is not known to be stored exactly once, with its new values.
@@ -266,37 +281,41 @@ impl Merge<'_> {
     }
 
     /// Returns the points of the entries that are written. The others have met a concurrent change.
-    async fn append(&self, mut parts: Vec<(Part, Vec<u32>)>) -> Result<BTreeSet<u32>, Problem> {
-        let Execution { control, asked, .. } = self.work;
+    async fn append(&self, parts: Vec<(Part, Vec<u32>)>) -> Result<BTreeSet<u32>, Problem> {
         if parts.is_empty() {
             return Ok(BTreeSet::new());
         }
-        if !legacy::is_needed(control, None) {
-            let (sent, points): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
-            let atomic = WriteStatement::new(self.work, self.table).begin().await?;
-            if atomic.spread().map != self.map {
-                return Err(StatementError::CatalogChanged("a partition was split meanwhile".to_owned()).into());
-            }
-            return match atomic.end(atomic.insert(WriteMode::default(), sent, Extent::Whole).await).await {
-                Ok(_) => Ok(points.into_iter().flatten().collect()),
-                Err(WriteError::Unwritten(error)) if error.has_only_conflicts() => Ok(BTreeSet::new()),
-                Err(WriteError::Conflict | WriteError::Deadlock { .. } | WriteError::Aborted) => Ok(BTreeSet::new()),
-                Err(error) => Err(error.into()),
-            };
-        }
-        for (part, _) in &mut parts {
-            part.key = KeyDigest(rand::random());
-        }
-        let sent: Vec<Part> = parts.iter().map(|(part, _)| part.clone()).collect();
-        match control.router.append_unprobed(self.table, sent, Order::AtOnce, asked.deadline).await {
-            Ok(_) => {}
-            Err(error) if error.has_only_conflicts() => {
-                parts.retain(|(part, _)| error.parts.contains(&(part.partition, part.key)));
-            }
-            Err(error) => return Err(WriteError::Append { error, key: None, created: false }.into()),
-        }
-        Ok(parts.into_iter().flat_map(|(_, points)| points).collect())
+        let (parts, points): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
+        let written = (self.append)(self.work, self.table, self.map, parts).await?;
+        Ok(points
+            .into_iter()
+            .zip(written)
+            .filter(|(_, is_written)| *is_written)
+            .flat_map(|(points, _)| points)
+            .collect())
     }
+}
+
+/// An [`Append`] that writes all parts or none.
+pub fn append_atomically<'a>(
+    work: Execution<'a>,
+    table: &'a Arc<Table>,
+    map: Partitioning,
+    parts: Vec<Part>,
+) -> BoxFuture<'a, Result<Vec<bool>, Problem>> {
+    Box::pin(async move {
+        let (atomic, count) = (WriteStatement::new(work, table).begin().await?, parts.len());
+        if atomic.spread().map != map {
+            return Err(StatementError::CatalogChanged("a partition was split meanwhile".to_owned()).into());
+        }
+        let is_written = match atomic.end(atomic.insert(WriteMode::default(), parts, Extent::Whole).await).await {
+            Ok(_) => true,
+            Err(WriteError::Unwritten(error)) if error.has_only_conflicts() => false,
+            Err(WriteError::Conflict | WriteError::Deadlock { .. } | WriteError::Aborted) => false,
+            Err(error) => return Err(error.into()),
+        };
+        Ok(vec![is_written; count])
+    })
 }
 
 /// Groups rows by their keys.

@@ -15,10 +15,10 @@ use super::found::RowId;
 /// The most bytes of a row's id. Ids are that long if the rows come from log entries that are far apart.
 const ID_BYTES: usize = 12;
 /// The most rows that one log entry deletes.
-pub(crate) const DELETIONS_PER_ENTRY: usize = limits::REWRITE_BYTES / ID_BYTES;
+pub const DELETIONS_PER_ENTRY: usize = limits::REWRITE_BYTES / ID_BYTES;
 const _: () = assert!(DELETIONS_PER_ENTRY <= limits::REWRITTEN_ROWS);
 
-pub(crate) fn take(rows: &RecordBatch, wanted: impl IntoIterator<Item = u32>) -> Result<RecordBatch, StatementError> {
+pub fn take(rows: &RecordBatch, wanted: impl IntoIterator<Item = u32>) -> Result<RecordBatch, StatementError> {
     take_record_batch(rows, &UInt32Array::from(Vec::from_iter(wanted))).map_err(internal)
 }
 
@@ -26,7 +26,7 @@ pub(crate) fn take(rows: &RecordBatch, wanted: impl IntoIterator<Item = u32>) ->
 ///
 /// # Errors
 /// [`StatementError::TooLarge`] if that is too much for one log entry.
-pub(crate) fn replacement(
+pub fn replacement(
     partition: PartitionId,
     new: &RecordBatch,
     gone: impl Iterator<Item = RowId>,

@@ -23,7 +23,7 @@ const MERGE_ACTION: &str = "merge_action";
 
 /// Does nothing for a statement without the clause.
 #[derive(Default)]
-pub(crate) struct Returning(Option<Clause>);
+pub struct Returning(Option<Clause>);
 
 struct Clause {
     query: LocalQuery,
@@ -63,12 +63,12 @@ impl Returning {
         Ok(Self(Some(Clause { query, spool: Spool::new(work), rows: Ok(Vec::new()) })))
     }
 
-    pub(crate) fn is_wanted(&self) -> bool {
+    pub fn is_wanted(&self) -> bool {
         self.0.is_some()
     }
 
     /// Adds rows with the table's columns. Those of a MERGE have their action as a further column.
-    pub(crate) async fn add(&mut self, rows: &RecordBatch) {
+    pub async fn add(&mut self, rows: &RecordBatch) {
         if let Some(clause) = &mut self.0
             && let Err(error) = clause.add(rows).await
         {
@@ -89,11 +89,7 @@ impl Returning {
     }
 
     /// The outcome of a statement that has written all of its rows.
-    pub(crate) async fn finish(
-        self,
-        work: Execution<'_>,
-        written: RowsAnswer,
-    ) -> Result<StatementOutcome, StatementError> {
+    pub async fn finish(self, work: Execution<'_>, written: RowsAnswer) -> Result<StatementOutcome, StatementError> {
         let not_returned = |cause| WriteError::NotReturned { rows: written.rows, cause };
         if written.duplicate && is_wanted(&work.asked.head) {
             return Err(not_returned("an earlier attempt under the Idempotency-Key had the rows".to_owned()).into());

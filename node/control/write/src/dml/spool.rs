@@ -9,18 +9,18 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftduck_engine::{ProcessFolder, SpillFolder};
+use raftduck_duckdb::{ProcessFolder, SpillFolder};
 use raftduck_query::error::internal;
 use raftduck_query::{Execution, StatementError};
 use tokio::task::spawn_blocking;
 
 /// The size of the rows that a large statement handles at once. With the usual number of partitions, each gets one or
 /// two log entries.
-pub(crate) const PIECE_BYTES: usize = 16 << 20;
+pub const PIECE_BYTES: usize = 16 << 20;
 /// So much stays in memory, and needs no file.
 const MEMORY_BYTES: usize = 1 << 20;
 
-pub(crate) struct Spool {
+pub struct Spool {
     spill: Option<SpillFolder>,
     file: Option<(Arc<File>, ProcessFolder)>,
     in_memory: usize,
@@ -28,17 +28,17 @@ pub(crate) struct Spool {
 }
 
 #[derive(Clone)]
-pub(crate) enum Spooled {
+pub enum Spooled {
     Memory(Bytes),
     File { file: Arc<File>, offset: u64, length: usize },
 }
 
 impl Spool {
-    pub(crate) fn new(work: Execution<'_>) -> Self {
+    pub fn new(work: Execution<'_>) -> Self {
         Self { spill: work.control.spill.clone(), file: None, in_memory: 0, in_file: 0 }
     }
 
-    pub(crate) async fn push(&mut self, bytes: Bytes) -> Result<Spooled, StatementError> {
+    pub async fn push(&mut self, bytes: Bytes) -> Result<Spooled, StatementError> {
         let (offset, length) = (self.in_file, bytes.len());
         if self.in_memory + length <= MEMORY_BYTES {
             self.in_memory += length;
@@ -61,14 +61,14 @@ impl Spool {
 }
 
 impl Spooled {
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
             Self::File { length, .. } => *length,
         }
     }
 
-    pub(crate) async fn read(self) -> Result<Bytes, StatementError> {
+    pub async fn read(self) -> Result<Bytes, StatementError> {
         let (file, offset, mut bytes) = match self {
             Self::Memory(bytes) => return Ok(bytes),
             Self::File { file, offset, length } => (file, offset, vec![0; length]),

@@ -20,7 +20,7 @@ use super::permit::Permit;
 use super::returning::Returning;
 use super::upsert::Insertion;
 use crate::atomic::{Atomic, Done, Extent, Request, is_transient};
-use crate::{key, legacy};
+use crate::key;
 
 /// Where the rows come from.
 #[derive(Clone, Copy)]
@@ -146,17 +146,16 @@ impl<'a> WriteStatement<'a> {
 
 impl InsertSelect<'_> {
     /// Writes the query's rows. `rows` are those rows, if it has already run.
-    pub async fn write(
-        &self,
+    pub fn write<'a>(
+        &'a self,
         table: Arc<Table>,
-        positions: &[usize],
+        positions: &'a [usize],
         rows: Option<RecordBatch>,
-    ) -> Result<RowsAnswer, StatementError> {
-        if legacy::is_needed(self.work.control, None) {
-            return Box::pin(self.write_in_parts(table, positions, rows)).await;
-        }
-        let statement = WriteStatement::new(self.work, &table);
-        let (done, _) = statement.run(Source::Query(self.query, positions, rows.as_ref())).await?;
-        Ok(self.work.asked.rows_answer(&table, done.rows, done.is_duplicate))
+    ) -> BoxFuture<'a, Result<RowsAnswer, StatementError>> {
+        Box::pin(async move {
+            let statement = WriteStatement::new(self.work, &table);
+            let (done, _) = statement.run(Source::Query(self.query, positions, rows.as_ref())).await?;
+            Ok(self.work.asked.rows_answer(&table, done.rows, done.is_duplicate))
+        })
     }
 }

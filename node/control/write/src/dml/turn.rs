@@ -15,7 +15,7 @@ const TURN_TIME: Duration = Duration::from_secs(2);
 const YIELD_TIME: Duration = Duration::from_millis(100);
 
 /// Waits for this gateway's other writes that have met a conflict in the table.
-pub(crate) async fn take_turn(work: Execution<'_>, table: &Table) -> Option<Lock> {
+pub async fn take_turn(work: Execution<'_>, table: &Table) -> Option<Lock> {
     lock(work, table, Access::Exclusive, TURN_TIME).await
 }
 

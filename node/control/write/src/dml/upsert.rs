@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use futures::future::BoxFuture;
 use raftduck_model::table::ConstraintKind;
 use raftduck_model::{OnConflict, Table};
 use raftduck_query::{Execution, Snapshot, StatementError, offset_of};
@@ -21,7 +22,7 @@ use super::permit::Permit;
 use super::returning::Returning;
 use crate::unique::plain_key;
 
-pub(crate) struct Insertion {
+pub struct Insertion {
     /// The columns that get values.
     pub positions: Vec<usize>,
     /// The rows of VALUES. None for a query.
@@ -32,30 +33,33 @@ pub(crate) struct Insertion {
 }
 
 impl Insertion {
-    pub(crate) async fn prepare(
-        work: Execution<'_>,
-        head: &Insert,
-        table: &Arc<Table>,
+    pub fn prepare<'a>(
+        work: Execution<'a>,
+        head: &'a Insert,
+        table: &'a Arc<Table>,
         has_values: bool,
-    ) -> Result<Self, StatementError> {
-        let asked = if head.is_plain() { work.asked } else { &work.asked.for_part(&head.rows) };
-        let query = InsertSelect { work: Execution { asked, ..work }, query: &head.rows };
-        let (positions, values) = if has_values {
-            let rows = with_rows(query.work, head, table, Arc::default(), |rows| rows).await;
-            let rows = rows.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)))?;
-            (positions(table, head.columns.as_deref())?, Some(rows))
-        } else {
-            (Box::pin(query.positions(table, head)).await?, None)
-        };
-        let named = head.conflict.as_ref().filter(|conflict| !conflict.key.is_empty() || conflict.constraint.is_some());
-        let key = named.map(|conflict| arbiters(table, conflict)).transpose()?.unwrap_or_default().concat();
-        let permit = Permit::of_insert(work, head, table, &positions, &key).await?;
-        let conflicts = match &head.conflict {
-            Some(conflict) => Box::pin(conflicts(work, head, conflict, table, &positions, permit)).await?,
-            None => Conflicts::AtApply(OnConflict::Fail),
-        };
-        let returning = Returning::prepare(work, table, &head.alias, &head.returning, false).await?;
-        Ok(Self { positions, values, conflicts, returning, permit })
+    ) -> BoxFuture<'a, Result<Self, StatementError>> {
+        Box::pin(async move {
+            let asked = if head.is_plain() { work.asked } else { &work.asked.for_part(&head.rows) };
+            let query = InsertSelect { work: Execution { asked, ..work }, query: &head.rows };
+            let (positions, values) = if has_values {
+                let rows = with_rows(query.work, head, table, Arc::default(), |rows| rows).await;
+                let rows = rows.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)))?;
+                (positions(table, head.columns.as_deref())?, Some(rows))
+            } else {
+                (Box::pin(query.positions(table, head)).await?, None)
+            };
+            let named =
+                head.conflict.as_ref().filter(|conflict| !conflict.key.is_empty() || conflict.constraint.is_some());
+            let key = named.map(|conflict| arbiters(table, conflict)).transpose()?.unwrap_or_default().concat();
+            let permit = Permit::of_insert(work, head, table, &positions, &key).await?;
+            let conflicts = match &head.conflict {
+                Some(conflict) => Box::pin(conflicts(work, head, conflict, table, &positions, permit)).await?,
+                None => Conflicts::AtApply(OnConflict::Fail),
+            };
+            let returning = Returning::prepare(work, table, &head.alias, &head.returning, false).await?;
+            Ok(Self { positions, values, conflicts, returning, permit })
+        })
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::key::home_of;
 
 /// Whether a column's values may decide about the partition of a row, or about its size.
-pub(crate) fn affects_split(table: &Table, position: usize) -> bool {
+pub fn affects_split(table: &Table, position: usize) -> bool {
     let varies = |kind: &ColumnType| {
         !arrow_schema::data_type(kind).is_primitive() && !matches!(kind, ColumnType::Uuid | ColumnType::Boolean)
     };

@@ -2,10 +2,10 @@
 //! it is lost or wrong, rows are moved again or stay where they are.
 
 use duckdb::{Connection, OptionalExt, params};
+use raftduck_duckdb::Fault;
 use raftduck_model::{PartitionId, TableId};
 
 use crate::apply::conflicts::RowId;
-use crate::fault::Fault;
 
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Progress {

@@ -5,15 +5,15 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::instance::BLOCK_BYTES;
+use raftduck_duckdb::nice::{self, Priority};
 use raftduck_model::{LogIndex, PartitionId, Table};
 
 use super::backlog::{PartitionBacklog, Policy, Sorted};
 use super::progress::Progress;
 use super::run::{NextRun, Run, Tail};
 use crate::apply::write;
-use crate::fault::Fault;
-use crate::nice::{self, Priority};
-use crate::store::options::BLOCK_BYTES;
 use crate::store::run_layout::RunLayout;
 use crate::store::shared::Shared;
 

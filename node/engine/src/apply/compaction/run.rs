@@ -2,13 +2,13 @@
 //! groups, since DuckDB would merge one that is not full with those of other partitions.
 
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 use raftduck_model::table::HIDDEN_BYTES;
 use raftduck_model::{ColumnType, LogIndex, PartitionId, Table};
 
 use crate::apply::catalog::physical_column;
 use crate::apply::conflicts::RowId;
 use crate::apply::padding;
-use crate::fault::Fault;
 
 /// The most memory that a value of fixed size takes, or that another takes besides its content.
 const VALUE_BYTES: usize = 16;

@@ -81,7 +81,7 @@ fn what_the_release_before_could_not_apply_is_tried_again() {
     }
     assert!(open(folder.path()).blocked(ONE).is_some());
     let file = folder.path().join(FILE);
-    let text = fs::read_to_string(&file).unwrap().replace(crate::build(), "duckdb-2.0.0 raftduck-0.1.0");
+    let text = fs::read_to_string(&file).unwrap().replace(raftduck_duckdb::build(), "duckdb-2.0.0 raftduck-0.1.0");
     fs::write(file, text).unwrap();
     assert!(open(folder.path()).blocked(ONE).is_none());
 }
@@ -137,7 +137,7 @@ fn a_disk_that_fails_is_held_against_no_entry() {
 fn the_file_keeps_its_text() {
     let folder = tempfile::tempdir().unwrap();
     open(folder.path()).failed(&attempt(ONE, 7..=8), internal(), true);
-    let text = fs::read_to_string(folder.path().join(FILE)).unwrap().replace(crate::build(), "BUILD");
+    let text = fs::read_to_string(folder.path().join(FILE)).unwrap().replace(raftduck_duckdb::build(), "BUILD");
     let text: String = text.split_whitespace().collect();
     let expected = r#"{"format":1,"entries":[{"partition":1,"first":{"term":2,"leader":5,"index":7},"last":8,"table":3,
         "reason":"INTERNALError:x","under":"BUILD,1073741824bytesofmemory","failures":0}]}"#;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, UInt32Array, UInt64Array};
 use duckdb::{Connection, params_from_iter};
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::insert::{FUNCTION, with_rows};
 use raftduck_model::{PartitionId, RowIds, Slot, Stamp, TableId};
 
 use super::sort_hint::SortHint;
 use crate::apply::aliases::Aliases;
 use crate::apply::conflicts::RowId;
-use crate::apply::insert::{FUNCTION, with_rows};
 use crate::apply::padding::{self, PADDING};
-use crate::fault::Fault;
 use crate::past;
 
 /// The most ranges of entries that a scan for listed rows is limited to: for each partition, and in all.

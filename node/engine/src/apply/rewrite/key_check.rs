@@ -5,6 +5,7 @@ use std::iter::repeat_n;
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
+use raftduck_duckdb::Fault;
 use raftduck_model::{OnConflict, PartitionId, RowIds, TableId};
 use raftduck_rows::batch;
 use raftduck_rows::primary_key::PrimaryKeys;
@@ -16,7 +17,6 @@ use crate::apply::conflicts::{KeyHolders, Verdict};
 use crate::apply::decode::{Action, EncodedRows};
 use crate::apply::plan::DecodedEntry;
 use crate::apply::{Applier, no_outcome, stored_keys};
-use crate::fault::Fault;
 use crate::past;
 
 /// The rows that new ones replace.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use arrow::array::RecordBatch;
 use duckdb::Connection;
+use raftduck_duckdb::Fault;
 use raftduck_model::{LogIndex, PartitionId, Table, TableId};
 
 use super::deletion::{Deletion, TableShape};
@@ -12,7 +13,6 @@ use super::sort_hint::SortHint;
 use super::{OVERTAKEN, SPAN_DISCOUNT, stored_columns};
 use crate::apply::catalog::Catalog;
 use crate::apply::stored_keys;
-use crate::fault::Fault;
 use crate::store::shared::Shared;
 
 pub(in crate::apply) struct TableRewrite {

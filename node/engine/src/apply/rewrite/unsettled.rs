@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::slice;
 
+use raftduck_duckdb::Fault;
 use raftduck_model::ledger::{LedgerOp, TxnId};
 use raftduck_model::{Slot, Stamp};
 
 use super::deletion::Deletion;
 use crate::apply::Applier;
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
-use crate::fault::Fault;
 
 /// The other transactions with unsettled writes to an entry's table and partition, each with its first stamp.
 pub(super) struct Unsettled(BTreeMap<Slot, (TxnId, Stamp)>);

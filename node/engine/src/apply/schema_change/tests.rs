@@ -1,13 +1,14 @@
 use std::sync::Arc;
 
+use raftduck_duckdb::instance::SEGMENT_BYTES;
+use raftduck_duckdb::scratch::literal::LiteralError;
 use raftduck_model::{ColumnType, SchemaVersion};
 
 use super::*;
 use crate::apply::padding::PADDING;
 use crate::apply::write;
-use crate::scratch::literal::LiteralError;
 use crate::store::opening::open_file;
-use crate::store::options::{SEGMENT_BYTES, StoreOptions};
+use crate::store::options::StoreOptions;
 
 /// Rewriting the table took 22 s for three million rows, and nothing else was applied meanwhile. Deleted rows get the
 /// column too. When they were not counted, the column was not spilled.

@@ -13,9 +13,9 @@ use std::time::Duration;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::{Int64Type, SchemaRef};
 use arrow::util::display::{ArrayFormatter, FormatOptions};
+use raftduck_duckdb::QueryError;
 use raftduck_engine::{
-    Applied, ApplyBatch, ApplyOutcome, EngineEntry, PartOutcome, QueryError, QuerySpec, QueryStream, Store,
-    StoreOptions,
+    Applied, ApplyBatch, ApplyOutcome, EngineEntry, PartOutcome, QuerySpec, QueryStream, Store, StoreOptions,
 };
 use raftduck_model::kv::{Change, Transaction};
 use raftduck_model::{
@@ -68,7 +68,7 @@ pub(crate) fn block_at(folder: &Path, index: u64) {
 /// is how often a single entry has failed.
 pub(crate) fn record_failures(folder: &Path, entries: RangeInclusive<u64>, failures: u32) {
     let (first, last) = entries.into_inner();
-    let under = format!("{}, {} bytes of memory", raftduck_engine::build(), options(folder).memory_bytes);
+    let under = format!("{}, {} bytes of memory", raftduck_duckdb::build(), options(folder).memory_bytes);
     let failed = format!(
         r#"{{"format":1,"entries":[{{"partition":1,"first":{{"term":1,"leader":1,"index":{first}}},"last":{last},
             "table":null,"reason":"INTERNAL Error: x","under":"{under}","failures":{failures}}}]}}"#

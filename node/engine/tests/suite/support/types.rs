@@ -98,7 +98,7 @@ pub(crate) fn all_types() -> (Table, RecordBatch) {
 
     // The values are evaluated by DuckDB and converted to the form in which rows are written. There are NULLs among
     // them, and more than one of DuckDB's vectors.
-    let plain = raftduck_engine::plain::PlainDuckDb::open_in_memory(512 << 20, 1).unwrap();
+    let plain = raftduck_duckdb::plain::PlainDuckDb::open_in_memory(512 << 20, 1).unwrap();
     let values: Vec<String> = literals.iter().map(|row| format!("({})", row.join(", "))).collect();
     let names: Vec<String> = (0..kinds.len()).map(|place| format!("c{place}")).collect();
     plain

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use raftduck_engine::{FairQueue, QueuePermit};
+use raftduck_duckdb::{FairQueue, QueuePermit};
 use raftduck_jobs::{ALL_JOBS_PREFIX, parse_job_change};
 use raftduck_model::kv::KeyEvent;
 use raftduck_model::{LogIndex, PartitionId};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use raftduck_cluster::testkit::control_with;
-use raftduck_engine::{Fault, ScratchError};
+use raftduck_duckdb::{Fault, ScratchError};
 use raftduck_model::{Distribution, TableId};
 use raftduck_sql::token::shape;
 use raftduck_sql::{Shipment, SplitContext};

@@ -15,7 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use arrow::array::RecordBatch;
-use raftduck_engine::{Fault, Scratch};
+use raftduck_duckdb::{Fault, Scratch};
 use raftduck_model::{Distribution, Table, TableId};
 use raftduck_sql::{Division, Tree};
 

@@ -18,8 +18,7 @@ use crate::dml::columns::positions;
 use crate::dml::insert_select::InsertSelect;
 
 /// Ends a query whose result is read in pieces, since the matches of one row may be in several.
-pub(crate) const FIRST_MATCHES: &str =
-    " QUALIFY _idx IS NULL OR row_number() OVER (PARTITION BY _part, _idx, _ord) = 1";
+pub const FIRST_MATCHES: &str = " QUALIFY _idx IS NULL OR row_number() OVER (PARTITION BY _part, _idx, _ord) = 1";
 
 type Clause<'a> = (&'a MergeClause, Assignments);
 
@@ -126,11 +125,7 @@ impl Search<'_> {
     }
 
     /// INSERT sees only the source, but the query has the table's columns too. So their bare names are qualified.
-    pub(crate) async fn inserted_values(
-        &self,
-        merge: &Merge,
-        values: &MergeValues,
-    ) -> Result<Assignments, StatementError> {
+    pub async fn inserted_values(&self, merge: &Merge, values: &MergeValues) -> Result<Assignments, StatementError> {
         let mut set = self.merged_values(merge, values).await?;
         for value in set.values_mut() {
             if let NewValue::Written(text) = value
@@ -175,13 +170,13 @@ impl Search<'_> {
         Ok(columns.into_iter().map(|(name, _)| name).collect())
     }
 
-    pub(crate) fn words_of(&self, part: &Range<usize>) -> Vec<String> {
+    pub fn words_of(&self, part: &Range<usize>) -> Vec<String> {
         words(self.work.asked.sql.get(part.clone()).unwrap_or_default())
     }
 }
 
 /// The tokens in lower case, without the quotes of names, and without blanks and brackets.
-pub(crate) fn words(sql: &str) -> Vec<String> {
+pub fn words(sql: &str) -> Vec<String> {
     let counts = |token: &Token<'_>| token.kind != Kind::Blank && !token.is_symbol('(') && !token.is_symbol(')');
     tokens(sql)
         .into_iter()

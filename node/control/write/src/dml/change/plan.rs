@@ -17,7 +17,7 @@ use crate::dml::spool::{Spool, Spooled};
 const BATCH_PARTS: usize = 64;
 const BATCH_BYTES: usize = 32 << 20;
 
-pub(crate) struct PlannedPart {
+pub struct PlannedPart {
     pub part: Part,
     /// The number of rows that it inserts, updates or deletes.
     pub rows: u64,

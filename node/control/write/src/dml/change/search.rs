@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
+use futures::future::BoxFuture;
 use raftduck_cluster::view::ClusterView;
-use raftduck_engine::Scratch;
+use raftduck_duckdb::Scratch;
 use raftduck_model::Table;
 use raftduck_model::access::{AccessError, Privileges, RowTest};
 use raftduck_model::catalog::Target;
@@ -27,7 +28,7 @@ use crate::dml::returning::Returning;
 /// The action of a MERGE for a row that policies protect.
 const DENIED: &str = "DENIED";
 
-pub(crate) struct Search<'a> {
+pub struct Search<'a> {
     pub work: Execution<'a>,
     pub head: &'a Change,
     pub table: Arc<Table>,
@@ -38,7 +39,7 @@ pub(crate) struct Search<'a> {
     pub permit: Permit,
 }
 
-pub(crate) struct Analysis {
+pub struct Analysis {
     /// Whether the statement decides about each row independently.
     pub is_by_row: bool,
     /// Whether it names its table in another place too.
@@ -46,7 +47,7 @@ pub(crate) struct Analysis {
 }
 
 /// Refuses a client's statement that names a hidden column.
-pub(crate) fn check_names(sql: &str) -> Result<(), StatementError> {
+pub fn check_names(sql: &str) -> Result<(), StatementError> {
     let is_hidden = |name: &String| HIDDEN_COLUMNS.iter().any(|hidden| hidden.eq_ignore_ascii_case(name));
     match tokens(sql).iter().filter_map(Token::name).find(is_hidden) {
         Some(name) => Err(StatementError::statement(format!("there is no column {name}"))),
@@ -55,12 +56,12 @@ pub(crate) fn check_names(sql: &str) -> Result<(), StatementError> {
 }
 
 impl<'a> Search<'a> {
-    pub(crate) fn new(work: Execution<'a>, head: &'a Change, view: &ClusterView, table: &Arc<Table>) -> Self {
+    pub fn new(work: Execution<'a>, head: &'a Change, view: &ClusterView, table: &Arc<Table>) -> Self {
         let (view, exposed) = hidden_columns::expose(view, table);
         Self { work, head, table: table.clone(), exposed, view: Arc::new(view), permit: Permit::default() }
     }
 
-    pub(crate) fn deletes(&self) -> bool {
+    pub fn deletes(&self) -> bool {
         self.head.set.is_none() && self.head.merge.is_none()
     }
 
@@ -74,7 +75,7 @@ impl<'a> Search<'a> {
     }
 
     /// Whether the new rows have the primary keys of those that they replace.
-    pub(crate) fn keeps_keys(&self) -> bool {
+    pub fn keeps_keys(&self) -> bool {
         !self.may_set(&self.table.primary_key_positions())
     }
 
@@ -87,19 +88,21 @@ impl<'a> Search<'a> {
         self.may_set_keys() || self.may_set(self.table.key().as_slice())
     }
 
-    pub(crate) async fn returning(&self) -> Result<Returning, StatementError> {
+    pub async fn returning(&self) -> Result<Returning, StatementError> {
         let Change { alias, returning, merge, .. } = self.head;
         Returning::prepare(self.work, &self.table, alias, returning, merge.is_some()).await
     }
 
     /// Reads the query's result, and computes the defaults and generated values of the new rows.
-    pub(crate) async fn complete(&self, found: Vec<RecordBatch>) -> Result<FoundRows, StatementError> {
-        let mut found = FoundRows::read(found, &self.table).await?;
-        found.values = Evaluator::new(self.work, &self.table).complete(found.values).await?;
-        if self.permit.is_restricted() && !self.deletes() {
-            Box::pin(self.check_policies(&found)).await?;
-        }
-        Ok(found)
+    pub fn complete(&self, found: Vec<RecordBatch>) -> BoxFuture<'_, Result<FoundRows, StatementError>> {
+        Box::pin(async move {
+            let mut found = FoundRows::read(found, &self.table).await?;
+            found.values = Evaluator::new(self.work, &self.table).complete(found.values).await?;
+            if self.permit.is_restricted() && !self.deletes() {
+                Box::pin(self.check_policies(&found)).await?;
+            }
+            Ok(found)
+        })
     }
 
     async fn check_policies(&self, found: &FoundRows) -> Result<(), StatementError> {
@@ -139,7 +142,7 @@ impl<'a> Search<'a> {
     /// The cluster's current state, but with the table definitions and the catalog version that the statement knows.
     /// Facts about a query are cached by its text and this version. With an older definition under a newer version,
     /// later statements with the same text would be planned for the old table, and stores would refuse them.
-    pub(crate) fn view_now(&self) -> Arc<ClusterView> {
+    pub fn view_now(&self) -> Arc<ClusterView> {
         let (now, known) = (self.work.control.view(), &self.view.meta);
         let mut meta = now.meta.with_tables(|_| false);
         meta.catalog.clone_from(&known.catalog);
@@ -148,72 +151,76 @@ impl<'a> Search<'a> {
     }
 
     /// Checks the statement.
-    pub(crate) async fn analyse(&self) -> Result<Analysis, StatementError> {
-        let sql = self.query(None, false).await?;
-        let asked = self.request_for(&sql, None);
-        let query = Execution { asked: &asked, ..self.work }.prepare(&sql.text, &self.view.meta).await;
-        let query = query.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
-        if !query.facts.tables.contains_key(&self.exposed.id) {
-            // It could supply the ids of any rows.
-            return Err(StatementError::statement(format!("the name {:?} is reserved", self.exposed.name)));
-        }
-        let reads_itself = query.reads(self.table.id);
-        if self.head.merge.is_some() {
-            return Ok(Analysis { is_by_row: false, reads_itself });
-        }
-        if query.facts.tables.get(&self.exposed.id) == Some(&Columns::All) {
-            let what = format!("the whole row {:?} as one value in UPDATE and DELETE", self.head.alias);
-            return Err(StatementError::refused(format!("{what} is not supported"), "name its columns"));
-        }
-        let exposed = self.exposed.clone();
-        let judge = move |scratch: &Scratch| -> Result<bool, StatementError> {
-            let tree = Tree::parse(&scratch.parse(&query.sql)?)?;
-            match not_a_row_value(&tree) {
-                Some(what) => Err(StatementError::statement(what)),
-                None => Ok(is_by_row(&tree, &exposed)),
+    pub fn analyse(&self) -> BoxFuture<'_, Result<Analysis, StatementError>> {
+        Box::pin(async move {
+            let sql = self.query(None, false).await?;
+            let asked = self.request_for(&sql, None);
+            let query = Execution { asked: &asked, ..self.work }.prepare(&sql.text, &self.view.meta).await;
+            let query = query.map_err(|error| error.map_offset(|offset| sql.user_offset(offset)))?;
+            if !query.facts.tables.contains_key(&self.exposed.id) {
+                // It could supply the ids of any rows.
+                return Err(StatementError::statement(format!("the name {:?} is reserved", self.exposed.name)));
             }
-        };
-        Ok(Analysis { is_by_row: self.work.scratch(judge).await??, reads_itself })
+            let reads_itself = query.reads(self.table.id);
+            if self.head.merge.is_some() {
+                return Ok(Analysis { is_by_row: false, reads_itself });
+            }
+            if query.facts.tables.get(&self.exposed.id) == Some(&Columns::All) {
+                let what = format!("the whole row {:?} as one value in UPDATE and DELETE", self.head.alias);
+                return Err(StatementError::refused(format!("{what} is not supported"), "name its columns"));
+            }
+            let exposed = self.exposed.clone();
+            let judge = move |scratch: &Scratch| -> Result<bool, StatementError> {
+                let tree = Tree::parse(&scratch.parse(&query.sql)?)?;
+                match not_a_row_value(&tree) {
+                    Some(what) => Err(StatementError::statement(what)),
+                    None => Ok(is_by_row(&tree, &exposed)),
+                }
+            };
+            Ok(Analysis { is_by_row: self.work.scratch(judge).await??, reads_itself })
+        })
     }
 
     /// The query for the rows' ids, and for their values unless they are only deleted. `only` is a further condition
     /// for an UPDATE or a DELETE. With `has_keys`, its last column is a hash of the stored primary key.
-    pub(crate) async fn query(&self, only: Option<String>, has_keys: bool) -> Result<SplicedSql, StatementError> {
-        let (head, statement, alias) = (self.head, &self.work.asked.sql, quote(&self.head.alias));
-        if let Some(merge) = &head.merge {
-            return Box::pin(self.merge_query(merge)).await;
-        }
-        let names = HIDDEN_COLUMNS.map(|column| format!("{alias}.{column}")).join(", ");
-        let mut sql = self.with_clause();
-        sql.push("SELECT ");
-        if head.others.is_some() {
-            // A row that matches several rows of another table is changed once.
-            sql.push(&format!("DISTINCT ON ({names}) "));
-        }
-        sql.push(&names);
-        if head.set.is_some() || !head.returning.is_empty() {
-            let set = NewValue::assigned(&self.table, head.set.as_deref().unwrap_or_default(), statement)?;
-            push_row(&mut sql, self.work.asked, &self.table, &head.alias, &set);
-        }
-        if has_keys {
-            sql.push(&format!(", {} AS \"key hash\"", self.key_hash()));
-        }
-        sql.push(" FROM ");
-        if let Some(others) = &head.others {
-            // These come before the table itself. After it, they could refer to its columns, which DuckDB does not
-            // allow in these statements.
-            sql.push_user(statement, others).push("\n, ");
-        }
-        sql.push(&format!("{} AS {alias}", quote(&self.exposed.name)));
-        match (&head.filter, only) {
-            (None, None) => {}
-            (None, Some(only)) => _ = sql.push(&format!("\nWHERE {only}")),
-            (Some(filter), None) => _ = sql.push("\nWHERE ").push_user(statement, filter),
-            (Some(filter), Some(only)) => {
-                _ = sql.push(&format!("\nWHERE {only} AND (")).push_user(statement, filter).push("\n)")
+    pub fn query(&self, only: Option<String>, has_keys: bool) -> BoxFuture<'_, Result<SplicedSql, StatementError>> {
+        Box::pin(async move {
+            let (head, statement, alias) = (self.head, &self.work.asked.sql, quote(&self.head.alias));
+            if let Some(merge) = &head.merge {
+                return Box::pin(self.merge_query(merge)).await;
             }
-        }
-        Ok(sql)
+            let names = HIDDEN_COLUMNS.map(|column| format!("{alias}.{column}")).join(", ");
+            let mut sql = self.with_clause();
+            sql.push("SELECT ");
+            if head.others.is_some() {
+                // A row that matches several rows of another table is changed once.
+                sql.push(&format!("DISTINCT ON ({names}) "));
+            }
+            sql.push(&names);
+            if head.set.is_some() || !head.returning.is_empty() {
+                let set = NewValue::assigned(&self.table, head.set.as_deref().unwrap_or_default(), statement)?;
+                push_row(&mut sql, self.work.asked, &self.table, &head.alias, &set);
+            }
+            if has_keys {
+                sql.push(&format!(", {} AS \"key hash\"", self.key_hash()));
+            }
+            sql.push(" FROM ");
+            if let Some(others) = &head.others {
+                // These come before the table itself. After it, they could refer to its columns, which DuckDB does not
+                // allow in these statements.
+                sql.push_user(statement, others).push("\n, ");
+            }
+            sql.push(&format!("{} AS {alias}", quote(&self.exposed.name)));
+            match (&head.filter, only) {
+                (None, None) => {}
+                (None, Some(only)) => _ = sql.push(&format!("\nWHERE {only}")),
+                (Some(filter), None) => _ = sql.push("\nWHERE ").push_user(statement, filter),
+                (Some(filter), Some(only)) => {
+                    _ = sql.push(&format!("\nWHERE {only} AND (")).push_user(statement, filter).push("\n)")
+                }
+            }
+            Ok(sql)
+        })
     }
 
     fn key_hash(&self) -> String {
@@ -240,7 +247,7 @@ impl<'a> Search<'a> {
     }
 
     /// The request for a query, without the parameters that only RETURNING uses.
-    pub(crate) fn request_for(&self, sql: &SplicedSql, max_rows: Option<u64>) -> StatementRequest {
+    pub fn request_for(&self, sql: &SplicedSql, max_rows: Option<u64>) -> StatementRequest {
         let mut asked =
             if self.head.returning.is_empty() { self.work.asked.clone() } else { self.work.asked.for_part(&sql.text) };
         asked.call.target = self.permit.is_restricted().then(|| Arc::new(self.guard()));

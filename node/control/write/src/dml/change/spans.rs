@@ -35,7 +35,7 @@ type Rounds = VecDeque<Vec<(PartitionId, RowIds)>>;
 impl Search<'_> {
     /// The parts of each round. After an error there are none: the search for the remaining rows then finds them all,
     /// or reports it.
-    pub(crate) async fn plan_rounds(&self) -> VecDeque<Result<Vec<PlannedPart>, StatementError>> {
+    pub async fn plan_rounds(&self) -> VecDeque<Result<Vec<PlannedPart>, StatementError>> {
         let rounds = self.find_rounds().await.inspect_err(|error| tracing::debug!(%error, "no spans were found"));
         let parts = |round: Vec<_>| round.iter().map(|(partition, spans)| self.deletion(*partition, spans)).collect();
         rounds.unwrap_or_default().into_iter().map(parts).collect()

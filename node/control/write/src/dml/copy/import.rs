@@ -72,7 +72,7 @@ pub fn check_import_option(name: &str, value: &str) -> Result<(), Problem> {
     Ok(Options::of(&[(name.to_owned(), value.to_owned())]).map(drop)?)
 }
 
-pub(crate) struct Import<'a> {
+pub struct Import<'a> {
     work: Execution<'a>,
     table: &'a Arc<Table>,
     location: Location,
@@ -84,7 +84,7 @@ pub(crate) struct Import<'a> {
 }
 
 impl<'a> Import<'a> {
-    pub(crate) fn prepare(work: Execution<'a>, table: &'a Arc<Table>, files: &Files) -> Result<Self, StatementError> {
+    pub fn prepare(work: Execution<'a>, table: &'a Arc<Table>, files: &Files) -> Result<Self, StatementError> {
         let ((location, pattern), options) =
             (locate(work, &files.path, Purpose::Import)?, Options::of(&files.options)?);
         if options.on_conflict != OnConflict::Fail && table.primary_key.is_empty() {
@@ -93,11 +93,11 @@ impl<'a> Import<'a> {
         Ok(Self { work, table, location, pattern, options, notes: Vec::new(), piece: Vec::new() })
     }
 
-    pub(crate) fn on_conflict(&self) -> OnConflict {
+    pub fn on_conflict(&self) -> OnConflict {
         self.options.on_conflict
     }
 
-    pub(crate) async fn read_into(mut self, sink: &mut impl Sink) -> Result<(), StatementError> {
+    pub async fn read_into(mut self, sink: &mut impl Sink) -> Result<(), StatementError> {
         let asked = self.work.asked;
         asked.in_time(self.read_all(sink)).await??;
         self.notes.into_iter().for_each(|note| asked.call.notices.add(note));

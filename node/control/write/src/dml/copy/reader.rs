@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
-use raftduck_engine::resources::Machine;
-use raftduck_engine::{ParquetFile, ProcessError, ProcessLimits, program};
+use raftduck_duckdb::resources::Machine;
+use raftduck_duckdb::{ParquetFile, ProcessError, ProcessLimits, program};
 use raftduck_formats::{
     ArrowChunks, Content, DataFile, Format, IngestError, Input, MESSAGE_BYTES, MemoryReserver, ReadOptions, Request,
     Storage, detect, read_within, unpack,

@@ -6,7 +6,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftduck_engine::Scratch;
+use raftduck_duckdb::Scratch;
 use raftduck_model::{ColumnType, Table};
 use raftduck_query::StatementError;
 use raftduck_query::request::ColumnCast;

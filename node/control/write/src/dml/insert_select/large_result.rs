@@ -77,7 +77,7 @@ impl InsertSelect<'_> {
     /// Has each partition record a write of this name. This also has the stores create the table before the query
     /// begins. If they created it later, they could write no checkpoint until the query has ended, and would soon have
     /// no memory for more rows.
-    pub(crate) async fn announce(&self, table: &Table, name: &str) -> Result<(), StatementError> {
+    pub async fn announce(&self, table: &Table, name: &str) -> Result<(), StatementError> {
         let Execution { control, asked, .. } = self.work;
         let data = batch::encode(&RecordBatch::new_empty(arrow_schema::of_table(table))).map_err(internal)?;
         let parts = self.announcement(table, name, &data);
@@ -87,7 +87,7 @@ impl InsertSelect<'_> {
     }
 
     /// The parts that announce a write to the partitions. Without data, they ask whether the partitions remember it.
-    pub(crate) fn announcement(&self, table: &Table, name: &str, data: &Bytes) -> Vec<Part> {
+    pub fn announcement(&self, table: &Table, name: &str, data: &Bytes) -> Vec<Part> {
         let Execution { control, asked, .. } = self.work;
         let key = key_digest(table.id, &format!("{name}\0table"));
         let meta = control.view().meta.clone();

@@ -28,7 +28,7 @@ use crate::dml::columns::conform;
 use crate::dml::found::FoundRows;
 
 /// The size of the rows whose keys are looked up at once. The keys are sent to stores along with a query.
-pub(crate) const LOOKUP_BYTES: usize = 4 << 20;
+pub const LOOKUP_BYTES: usize = 4 << 20;
 /// The pause before stores are asked again for partitions that none could answer for.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -116,7 +116,7 @@ async fn matches_by(
     let (from, wanted) = (quote(&exposed.name), quote(&keys.name));
     let sql = format!("SELECT {names} FROM {from} AS stored SEMI JOIN {wanted} AS wanted ON {same_key}");
     let rows = vec![encode_local(rows.columns(), &keys)?];
-    let given = [GivenTable { table: serde_json::to_vec(&keys).map_err(internal)?.into(), rows, id: Bytes::new() }];
+    let given = [GivenTable { table: keys.to_json().map_err(internal)?.into(), rows, id: Bytes::new() }];
     let quarantine = QuarantineHandle::new(work.statements.quarantine.clone(), asked.digest());
 
     loop {

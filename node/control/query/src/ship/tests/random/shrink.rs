@@ -1,6 +1,6 @@
 //! Makes a failing statement smaller.
 
-use raftduck_engine::Scratch;
+use raftduck_duckdb::Scratch;
 use serde_json::{Map, Value};
 
 /// How many smaller statements are tried.

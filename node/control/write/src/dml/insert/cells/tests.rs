@@ -12,7 +12,7 @@ fn cast(kind: &str, sql: &str) -> String {
     let json = with_defaults(&scratch, &json, &table, &[0], &mut BTreeSet::new()).unwrap().unwrap_or(json);
     let mut tree = Tree::parse(&json).unwrap();
     let before = tree.clone();
-    cast_each(&scratch, &mut tree, &table, &[0], raftduck_engine::cast_sql).unwrap();
+    cast_each(&scratch, &mut tree, &table, &[0], raftduck_duckdb::cast_sql).unwrap();
     if tree == before {
         return "as it was".to_owned();
     }

@@ -1,5 +1,5 @@
 use raftduck_cluster::testkit::{column, table};
-use raftduck_engine::{Scratch, cast_sql};
+use raftduck_duckdb::{Scratch, cast_sql};
 use raftduck_sql::Param;
 
 use super::*;
