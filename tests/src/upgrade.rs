@@ -1,12 +1,17 @@
 //! A rolling upgrade from an earlier release's program, under load: rows, updates, queries, keys and jobs.
+//! The release may have this build's level or an earlier one.
 
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use raftduck_wire::client::Client;
+use raftduck_model::Feature;
+use raftduck_model::meta::LEVEL;
+use raftduck_wire::client::{Client, ClientConfig};
 use raftduck_wire::http::SqlRequest;
+use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::check::{self, list};
 use crate::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
@@ -35,7 +40,8 @@ pub async fn run(released: &Path) -> Result<()> {
 }
 
 async fn upgrade(cluster: &mut Cluster, released: &Path, current: &Path) -> Result<()> {
-    let clients = Clients::start(cluster).await?;
+    let level = cluster.status().await?.level;
+    let mut clients = Clients::start(cluster, level).await?;
     clients.wait_for_progress("all processes run the release").await?;
     // Until the upgrade is finalised, a worker can go back, with what the new program has written to its volume.
     let trial = [(Role::Worker(0), current, "upgraded"), (Role::Worker(0), released, "rolled back")];
@@ -43,8 +49,18 @@ async fn upgrade(cluster: &mut Cluster, released: &Path, current: &Path) -> Resu
         replace(cluster, role, program).await.with_context(|| format!("{role} is not {done}"))?;
         clients.wait_for_progress(&format!("{role} is {done}")).await?;
     }
+    ensure!(cluster.status().await?.level == level, "the cluster has left level {level} before it was finalised");
     cluster.finalise().await?;
-    clients.wait_for_progress("the upgrade is finalised").await?;
+    clients.wait_for_progress(&format!("the upgrade from level {level} to {LEVEL} is finalised")).await?;
+    if level == LEVEL {
+        // No level was raised, so the way back stays open.
+        for (program, done) in [(released, "rolled back"), (current, "upgraded again")] {
+            for role in [Role::Control(0), Role::Worker(0)] {
+                replace(cluster, role, program).await.with_context(|| format!("{role} is not {done}"))?;
+            }
+            clients.wait_for_progress(&format!("a gateway and a worker are {done}")).await?;
+        }
+    }
     let rows = clients.stop_and_verify(cluster).await?;
 
     cluster.kill_all()?;
@@ -78,6 +94,59 @@ fn count_rows(cluster: &Cluster, program: &Path) -> Result<u64> {
     output.lines().find_map(|line| line.parse().ok()).with_context(|| format!("no number in {output:?}"))
 }
 
+/// A user whom the release has created, and who runs transactions under a row policy.
+struct Clerk {
+    gateways: Vec<Client>,
+    commits: i64,
+}
+
+impl Clerk {
+    const CREATE: &str = "
+        CREATE TABLE tills (id INTEGER PRIMARY KEY, cents INTEGER);
+        INSERT INTO tills SELECT range, 0 FROM range(50);
+        CREATE USER clerk;
+        GRANT SELECT, UPDATE ON tills TO clerk;
+        ALTER TABLE tills ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY low ON tills TO clerk USING (id < 40)";
+    const TRANSFER: &str = "
+        BEGIN; UPDATE tills SET cents = 1000; ROLLBACK;
+        BEGIN; UPDATE tills SET cents = cents - 1 WHERE id < 20; UPDATE tills SET cents = cents + 1 WHERE id >= 20; COMMIT";
+    const COUNT: &str = "SELECT cents, count(*) FROM tills GROUP BY cents ORDER BY cents";
+
+    async fn create(cluster: &Cluster) -> Result<Self> {
+        let owner = cluster.retrying_client()?;
+        run_script(&owner, Self::CREATE).await?;
+        let created = content::rows(&owner, "CREATE TOKEN shift FOR clerk").await?;
+        let token = created[0][0].as_str().context("CREATE TOKEN has returned no token")?;
+        let mut gateways = Vec::new();
+        for url in cluster.urls() {
+            gateways.push(Client::new(url, ClientConfig { token: Some(token.to_owned()), ..ClientConfig::default() })?);
+        }
+        Ok(Self { gateways, commits: 0 })
+    }
+
+    /// Rolls back and commits through each gateway, and reads the outcome through all.
+    async fn transfer(&mut self) -> Result<()> {
+        for writer in &self.gateways {
+            run_script(writer, Self::TRANSFER).await?;
+            self.commits += 1;
+            let expected = json!([[-self.commits, 20], [self.commits, 20]]);
+            for reader in &self.gateways {
+                let found = content::rows(reader, Self::COUNT).await?;
+                ensure!(found == expected, "the tills have {found} instead of {expected}");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Runs it under a key, so that a retry repeats no write.
+async fn run_script(client: &Client, sql: &'static str) -> Result<()> {
+    let key = Uuid::new_v4().to_string();
+    client.statement::<Value>(&SqlRequest::new(sql), Some(&key)).await.context(sql)?;
+    Ok(())
+}
+
 /// Clients of both gateways.
 struct Clients {
     controls: [Client; 2],
@@ -86,14 +155,17 @@ struct Clients {
     readers: [Reader; 2],
     counters: Counters,
     jobs: JobLoad,
+    /// Absent if the release has no transactions and users.
+    clerk: Option<Clerk>,
     started: Instant,
 }
 
 impl Clients {
-    async fn start(cluster: &Cluster) -> Result<Self> {
+    async fn start(cluster: &Cluster, level: u32) -> Result<Self> {
         let attempt = READ_TIMEOUT + Duration::from_secs(5);
         let controls = [cluster.client_of(0, attempt)?, cluster.client_of(1, attempt)?];
         cluster.retrying_client()?.ddl(content::CREATE).await?;
+        let clerk = if Feature::Transactions.is_at(level) { Some(Clerk::create(cluster).await?) } else { None };
         let updates = Updates::start(cluster.retrying_client()?).await?;
         let load = Load::start(controls.to_vec(), LoadConfig { clients: 2, ..LoadConfig::default() });
         load.wait_for_rows(1, "rows are written", TIMEOUT).await?;
@@ -106,6 +178,7 @@ impl Clients {
             controls,
             load,
             updates,
+            clerk,
             started: Instant::now(),
         })
     }
@@ -122,7 +195,7 @@ impl Clients {
     }
 
     /// Waits until every kind of client has succeeded with the releases that run now.
-    async fn wait_for_progress(&self, state: &str) -> Result<()> {
+    async fn wait_for_progress(&mut self, state: &str) -> Result<()> {
         for (place, (what, before)) in self.progress().into_iter().enumerate() {
             let has_grown = async || (self.progress()[place].1 >= before + PROGRESS).then_some(());
             wait::until(&format!("there are more {what} after {state}"), 2 * TIMEOUT, has_grown).await?;
@@ -133,6 +206,9 @@ impl Clients {
                 let is_whole = async || control.query(&SqlRequest::new(sql)).await.ok().filter(|rows| !rows.is_partial);
                 wait::until(&format!("`{sql}` is answered after {state}"), TIMEOUT, is_whole).await?;
             }
+        }
+        if let Some(clerk) = &mut self.clerk {
+            clerk.transfer().await.with_context(|| format!("a user's transactions after {state}"))?;
         }
         let counts = self.progress().map(|(what, count)| format!("{count} {what}"));
         println!("{:>3} s: {state}: {}", self.started.elapsed().as_secs(), counts.join(", "));
@@ -154,7 +230,7 @@ impl Clients {
         ensure!(checked.unknown == 0, "{} batches were never acknowledged", checked.unknown);
         let jobs = self.jobs.stop().await?.jobs;
         // Replicas are compared at the same index, so all clients must have stopped.
-        for table in ["load", "updated"] {
+        for table in ["load", "updated"].into_iter().chain(self.clerk.map(|_| "tills")) {
             check::replicas_are_equal(cluster, table).await?;
         }
         println!("exactly once: {} rows stored, {jobs} jobs done, {steps} transactions watched", checked.rows);

@@ -17,6 +17,8 @@ use raftduck_wire::http::{NewJob, RowsAnswer, SqlRequest, media};
 use serde_json::{Value, from_str, json};
 use tokio::runtime::Runtime;
 
+pub(crate) mod shop;
+
 const PARTITIONS: u32 = 2;
 const ROWS: usize = 5_000;
 

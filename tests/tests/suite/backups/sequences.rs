@@ -1,4 +1,4 @@
-//! After a restore, no sequence hands out a value that a row has.
+//! After a restore, no sequence hands out a value that a row has. That includes the backups of earlier releases.
 
 use std::path::Path;
 
@@ -7,6 +7,7 @@ use raftduck_tests::content::rows;
 use serde_json::json;
 
 use super::{Shell, start};
+use crate::volumes::shop;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sequences_go_on_where_they_stood_also_if_the_catalog_has_not_changed_since() -> Result<()> {
@@ -46,4 +47,12 @@ async fn a_backup_of_92085f8a_is_restored_with_sequences_beyond_its_rows() -> Re
     let others = "SELECT key, value, schedule FROM raftduck.kv, raftduck.schedules";
     assert_eq!(rows(&client, others).await?, json!([["app/a", "1", "digest"]]));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_343a1d38_is_restored_with_its_sequences_users_and_policies() -> Result<()> {
+    let (target, _) = start(3).await?;
+    let fixture = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("fixtures/backup-343a1d38");
+    Shell(&target, &fixture).succeeds("restore --from ./backups", "restored")?;
+    shop::check_and_write(&target).await
 }
