@@ -1,5 +1,5 @@
 # One image for workers, control and the operator: `docker build -t raftduck .`, then `docker run raftduck worker --help`.
-# DuckDB's library comes out of a package of PyPI (node/engine/build says how); where that cannot be had, it is compiled,
+# DuckDB's library comes out of a package of PyPI (node/duckdb/build says how); where that cannot be had, it is compiled,
 # which takes about 40 minutes on two cores. The cache mounts keep it either way.
 #
 # Two stages can be taken from elsewhere, so that a machine that has the binaries already, or cannot pull, builds the
@@ -12,7 +12,7 @@ ARG BASE=system
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 # Slower to build than what developers use, and faster to run.
-ENV CARGO_INCREMENTAL=0 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 CARGO_PROFILE_RELEASE_LTO=thin
+ENV CARGO_PROFILE_RELEASE_LTO=thin
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends python3-pip \
     && rm -rf /var/lib/apt/lists/*

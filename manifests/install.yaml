@@ -14,9 +14,9 @@ metadata:
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/instance: "raftduck"
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: raftduck-0.1.0
+    helm.sh/chart: raftduck-0.5.0
 ---
 # Source: raftduck/templates/crd.yaml
 apiVersion: apiextensions.k8s.io/v1
@@ -31,8 +31,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: 0.1.0
-    helm.sh/chart: raftduck-0.1.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: raftduck-0.5.0
   name: analyticsclusters.raftduck.io
 spec:
   group: raftduck.io
@@ -1219,8 +1219,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: 0.1.0
-    helm.sh/chart: raftduck-0.1.0
+    app.kubernetes.io/version: 0.5.0
+    helm.sh/chart: raftduck-0.5.0
   name: analyticsbackups.raftduck.io
 spec:
   group: raftduck.io
@@ -1359,9 +1359,9 @@ metadata:
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/instance: "raftduck"
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: raftduck-0.1.0
+    helm.sh/chart: raftduck-0.5.0
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -1379,9 +1379,9 @@ metadata:
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/instance: "raftduck"
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: raftduck-0.1.0
+    helm.sh/chart: raftduck-0.5.0
 rules:
 - apiGroups: [raftduck.io]
   resources: [analyticsclusters]
@@ -1448,9 +1448,9 @@ metadata:
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/instance: "raftduck"
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: raftduck-0.1.0
+    helm.sh/chart: raftduck-0.5.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -1467,9 +1467,9 @@ metadata:
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/instance: "raftduck"
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: raftduck-0.1.0
+    helm.sh/chart: raftduck-0.5.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
 - apiGroups: [raftduck.io]
@@ -1485,9 +1485,9 @@ metadata:
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/instance: "raftduck"
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: raftduck-0.1.0
+    helm.sh/chart: raftduck-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -1506,9 +1506,9 @@ metadata:
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/instance: "raftduck"
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: raftduck-0.1.0
+    helm.sh/chart: raftduck-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -1529,9 +1529,9 @@ metadata:
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/instance: "raftduck"
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: raftduck-0.1.0
+    helm.sh/chart: raftduck-0.5.0
 rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
@@ -1547,9 +1547,9 @@ metadata:
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/instance: "raftduck"
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: raftduck-0.1.0
+    helm.sh/chart: raftduck-0.5.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -1569,9 +1569,9 @@ metadata:
     app.kubernetes.io/name: raftduck-operator
     app.kubernetes.io/instance: "raftduck"
     app.kubernetes.io/part-of: raftduck
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.5.0"
     app.kubernetes.io/managed-by: Helm
-    helm.sh/chart: raftduck-0.1.0
+    helm.sh/chart: raftduck-0.5.0
 spec:
   replicas: 1
   selector:
@@ -1584,9 +1584,9 @@ spec:
         app.kubernetes.io/name: raftduck-operator
         app.kubernetes.io/instance: "raftduck"
         app.kubernetes.io/part-of: raftduck
-        app.kubernetes.io/version: "0.1.0"
+        app.kubernetes.io/version: "0.5.0"
         app.kubernetes.io/managed-by: Helm
-        helm.sh/chart: raftduck-0.1.0
+        helm.sh/chart: raftduck-0.5.0
     spec:
       serviceAccountName: raftduck
       # Running reconciles are completed first.
@@ -1599,7 +1599,7 @@ spec:
           type: RuntimeDefault
       containers:
       - name: operator
-        image: raftduck:0.1.0
+        image: raftduck:0.5.0
         imagePullPolicy: IfNotPresent
         command: [raftduck-operator]
         args:

@@ -22,6 +22,7 @@ jobs:
     - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
     - run: cargo xtask fmt
     - run: cargo xtask cycles
+    - run: cargo xtask features
     - run: cargo xtask lint
   deny:
     runs-on: ubuntu-24.04
@@ -43,6 +44,7 @@ jobs:
         - clippy
         - rustdoc
         - test
+        - optimised
         - stress
         - combinations
         - privileged
@@ -71,7 +73,7 @@ jobs:
         path: |
           ~/.cache/raftduck
           ~/.cargo/registry
-        key: ${{ matrix.chore }}-${{ runner.os }}-${{ hashFiles('**/Cargo.lock', 'node/engine/build/**', 'tests/fixtures/released/commit') }}
+        key: ${{ matrix.chore }}-${{ runner.os }}-${{ hashFiles('**/Cargo.lock', 'node/duckdb/build/**', 'tests/fixtures/released/commit') }}
     # What the fuzz targets have found grows from run to run.
     - uses: actions/cache@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
       if: startsWith(matrix.chore, 'fuzz')
@@ -86,9 +88,9 @@ jobs:
         "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/micromamba" \
           --override-channels --channel conda-forge micromamba=2
         echo "$RUNNER_TEMP/micromamba/bin" >>"$GITHUB_PATH"
-    # The tests of real processes need the programs.
+    # The console's tests need the programs.
     - run: cargo xtask build
-      if: matrix.chore == 'test' || startsWith(matrix.chore, 'console')
+      if: startsWith(matrix.chore, 'console')
     - run: sudo --preserve-env env "PATH=$PATH" cargo xtask privileged
       if: matrix.chore == 'privileged'
     - run: cargo xtask ${{ matrix.chore }}

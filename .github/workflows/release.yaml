@@ -12,7 +12,6 @@ env:
   CARGO_TERM_COLOR: always
   # Slower to build than what developers use, and faster to run.
   CARGO_INCREMENTAL: 0
-  CARGO_PROFILE_RELEASE_CODEGEN_UNITS: 1
   CARGO_PROFILE_RELEASE_LTO: thin
 jobs:
   version:
@@ -33,7 +32,7 @@ jobs:
         for field in version appVersion; do
           grep -qxE "$field: \"?$version\"?" charts/raftduck/Chart.yaml || refuse "Set $field $version in Chart.yaml"
         done
-        if git grep -noE 'raftduck:[0-9][0-9A-Za-z.-]*' -- docs manifests | grep -v ":raftduck:$version\$"; then
+        if git grep -noE 'raftduck:[0-9][0-9A-Za-z.-]*' -- README.md docs manifests | grep -v ":raftduck:$version\$"; then
           refuse "Set the image's tag to $version in these lines; cargo xtask charts writes manifests/install.yaml"
         fi
         grep -q "^## $version" CHANGELOG.md || refuse "Add the section $version to CHANGELOG.md"

@@ -5,7 +5,7 @@ kind: AnalyticsCluster
 metadata:
   name: flights
 spec:
-  image: raftduck:0.1.0
+  image: raftduck:0.5.0
   autoSplit: true
   workers:
     storage:

@@ -26,7 +26,7 @@ pub fn binary() -> Result<PathBuf> {
             return Ok(candidate);
         }
     }
-    bail!("no raftduck beside {}: `cargo build --release --workspace` first, or set {BINARY}", this.display())
+    bail!("no raftduck beside {}: `cargo build` it in this profile first, or set {BINARY}", this.display())
 }
 
 fn line(name: impl Into<String>, arguments: &[&str]) -> Result<CommandLine> {

@@ -71,7 +71,7 @@ impl From<duckdb::Error> for Fault {
 impl Fault {
     /// Classifies an error by the type that DuckDB writes before its message (`Exception::ExceptionTypeToString`). An
     /// unknown type counts as the store's failure, so that no entry is ever skipped by mistake.
-    pub(crate) fn from_text(mut text: String) -> Self {
+    pub fn from_text(mut text: String) -> Self {
         // DuckDB repeats the value that it cannot convert, whatever its length.
         if let Some((end, _)) = text.char_indices().nth(MESSAGE_CHARS) {
             text.truncate(end);

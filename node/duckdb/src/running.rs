@@ -187,7 +187,7 @@ impl Drop for RegisteredQuery {
 
 impl RunningQueries {
     /// Creates an empty list, and starts its watch thread, which ends with it.
-    pub(crate) fn start() -> io::Result<Arc<Self>> {
+    pub fn start() -> io::Result<Arc<Self>> {
         Self::start_limited(AllocationLimit::new(|| None))
     }
 
@@ -208,8 +208,8 @@ impl RunningQueries {
     }
 
     /// Registers a query whose reader took this many bytes of rows that long ago, and none since.
-    #[cfg(test)]
-    pub(crate) fn register_unread(&self, ago: Duration, bytes: usize) -> RegisteredQuery {
+    /// For tests.
+    pub fn register_unread(&self, ago: Duration, bytes: usize) -> RegisteredQuery {
         let now = Instant::now();
         let registered = self.register_begun(0, now - ago, now + Duration::from_secs(600));
         registered.0.reader_took_at(0, bytes);
@@ -359,5 +359,44 @@ mod tests {
         let running = RunningQueries::default();
         drop(running.register(Instant::now() + MAX_WAIT));
         adapt(&mut limit, true, &running);
+    }
+
+    /// Regression: a client that kept reading long rows lost its query, as its gateway had taken many rows at once.
+    #[test]
+    fn a_reader_has_time_for_the_rows_that_it_took() {
+        let running = RunningQueries::start().unwrap();
+        let busy = running.register_unread(Duration::from_secs(10), 64 << 20);
+        let gone = running.register_unread(Duration::from_secs(8), 1 << 20);
+        running.end_unread(1, |_| 1);
+        assert_eq!([&busy, &gone].map(|query| query.0.ended()), [None, Some(EndReason::Unread)]);
+        drop(gone);
+        // That time is limited, however much the reader took.
+        let gone = running.register_unread(Duration::from_secs(60), 1 << 40);
+        running.end_unread(1, |_| 1);
+        assert_eq!([&busy, &gone].map(|query| query.0.ended()), [None, Some(EndReason::Unread)]);
+    }
+
+    /// Regression: before the first query had released its slot, a second one was ended for the same waiting query.
+    #[test]
+    fn unread_queries_are_ended_one_after_another() {
+        let running = RunningQueries::start().unwrap();
+        let [first, second] = [60, 30].map(|seconds| running.register_unread(Duration::from_secs(seconds), 0));
+        for _ in 0..2 {
+            running.end_unread(1, |_| 1);
+            assert_eq!([&first, &second].map(|query| query.0.ended()), [Some(EndReason::Unread), None]);
+        }
+        running.end_unread(2, |_| 2);
+        assert_eq!(second.0.ended(), Some(EndReason::Unread));
+    }
+
+    /// Regression: fifty clients that did not read delayed the next query for minutes.
+    #[test]
+    fn unread_queries_are_ended_sooner_if_more_queries_wait() {
+        let running = RunningQueries::start().unwrap();
+        let unread = running.register_unread(Duration::from_secs(2), 8 << 20);
+        for (waiting, ended) in [(1, None), (4, None), (40, Some(EndReason::Unread))] {
+            running.end_unread(waiting, |_| waiting);
+            assert_eq!(unread.0.ended(), ended, "{waiting} wait");
+        }
     }
 }

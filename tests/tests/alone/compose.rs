@@ -30,6 +30,7 @@ fn is_spread(cluster: &ClusterAnswer, first: &[String]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_composed_cluster_keeps_its_rows_as_containers_come_and_go() -> Result<()> {
     let _turn = crate::turn().await;
     let compose = Compose::read()?;

@@ -95,6 +95,7 @@ const ENDLESS: &str =
     "SELECT count(*) FROM load a, load b, load c, load d WHERE a.ordinal + b.ordinal > c.ordinal + d.ordinal";
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn heavy_queries_of_one_token_leave_a_place_on_each_store_to_others() -> Result<()> {
     const OTHER_TOKEN: &str = "another-token";
     let _turn = crate::turn().await;

@@ -123,6 +123,7 @@ fn shapeless() -> Vec<Case> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn bad_input_gets_an_error_and_the_cluster_goes_on() -> Result<()> {
     let (mut cluster, client) = Cluster::start().await?.with_client()?;
     content::load(&client, 100).await?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use raftduck_tests::{launch, port, process};
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn the_demo_ends_with_exit_code_zero() {
     let folder = tempfile::tempdir().unwrap();
     let line = launch::demo_once(port::free_block(4).unwrap()).unwrap();

@@ -26,6 +26,7 @@ async fn record(cluster: &Cluster, config: HistoryConfig) -> Result<Vec<Operatio
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "needs Go: cargo xtask optimised")]
 async fn stale_reads_and_retries_under_new_keys_are_noticed() -> Result<()> {
     let cluster = Cluster::start().await?;
     // If the table were dropped at times, missing rows would be excused.

@@ -37,6 +37,7 @@ async fn has_rows(client: &Client, count: u64) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_load_survives_a_kill_while_its_rows_are_buffered() -> Result<()> {
     let (mut cluster, client) = start().await?;
     let mut steps = 0;
@@ -53,6 +54,7 @@ async fn a_load_survives_a_kill_while_its_rows_are_buffered() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_load_goes_on_beside_a_hung_worker_which_catches_up_later() -> Result<()> {
     let (mut cluster, client) = start().await?;
     load(&client, 0..1).await?;

@@ -63,16 +63,19 @@ async fn http_on_three_workers() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn http_on_five_workers() -> Result<()> {
     run(Protocol::Http, 5).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn postgres_on_five_workers() -> Result<()> {
     run(Protocol::Postgres, 5).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn flight_on_three_workers() -> Result<()> {
     run(Protocol::Flight, 3).await
 }

@@ -13,6 +13,7 @@ use reqwest::Response;
 use tokio::time::timeout;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_unread_response_does_not_block_others() -> Result<()> {
     let (_cluster, client) = Cluster::start().await?.with_client()?;
     client.ddl(content::CREATE).await?;

@@ -91,6 +91,7 @@ async fn stress_a_kill_at_any_step_of_a_snapshot_loses_nothing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_copy_goes_on_after_its_sender_and_its_receiver_have_restarted() -> Result<()> {
     const TABLES: usize = 8;
     const ROWS: usize = 250_000;

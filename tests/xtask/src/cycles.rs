@@ -48,7 +48,7 @@ fn module_of(file: &str) -> Module<'_> {
     file.trim_end_matches(".rs").split('/').filter(|name| !["lib", "main", "mod"].contains(name)).collect()
 }
 
-/// The modules that a module's `use` declarations name, without those that contain it.
+/// The modules that a module's `use` declarations name, without those that contain it, and the parts that it calls.
 fn imports<'a>(module: &Module<'a>, texts: &BTreeMap<Module<'a>, &'a str>) -> BTreeSet<Module<'a>> {
     let mut found = BTreeSet::new();
     let text: &str = texts.get(module).copied().unwrap_or_default();
@@ -72,6 +72,10 @@ fn imports<'a>(module: &Module<'a>, texts: &BTreeMap<Module<'a>, &'a str>) -> BT
             }
         }
     }
+    let code = text.lines().take_while(|line| *line != "mod tests {").filter_map(|line| line.split("//").next());
+    let paths = code.flat_map(|line| line.split(|it: char| !it.is_alphanumeric() && !"_:".contains(it)));
+    let parts = paths.filter_map(|path| Some([module.as_slice(), &[path.split_once("::")?.0]].concat()));
+    found.extend(parts.filter(|part| texts.contains_key(part)));
     found.retain(|other| !module.starts_with(other));
     found
 }
@@ -88,6 +92,13 @@ mod tests {
     fn a_cycle_through_a_reexport_is_found() {
         let (a, part) = (("a.rs", "pub use self::part::X;"), ("a/part.rs", "use crate::{\n    b::Y,\n    c,\n};"));
         assert_eq!(cycles(&[a, part, ("b.rs", "use crate::a as other;"), ("c.rs", "")]), ["a", "a::part", "b"]);
+    }
+
+    #[test]
+    fn a_cycle_through_a_call_of_a_part_is_found() {
+        let (part, b) = (("a/part.rs", "use crate::b::Y;"), ("b.rs", "use crate::a::run;"));
+        assert_eq!(cycles(&[("a.rs", "fn run() { part::run() }"), part, b]), ["a", "a::part", "b"]);
+        assert!(cycles(&[("a.rs", "// See part::run."), part, b]).is_empty());
     }
 
     #[test]

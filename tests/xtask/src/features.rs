@@ -1,5 +1,4 @@
-//! Checks that tests turn on no feature of a crate that the programs use. Otherwise, `cargo build` and `cargo test` would
-//! each compile that crate, and all that depend on it.
+//! Checks that each dependency has the same features, whichever package is built. See `node/features`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,23 +7,35 @@ use anyhow::{Result, ensure};
 use crate::run::cargo;
 
 pub(crate) fn check() -> Result<()> {
-    let tree = |edges| {
-        cargo(["tree", "--workspace", "--prefix=none", "--color=never", "--format={p}|{f}", "--edges", edges]).output()
+    let tree = |arguments: &[&str]| {
+        cargo(["tree", "--prefix=none", "--color=never", "--format={p}|{f}"]).args(arguments).output()
     };
-    let found = added_by_tests(&tree("normal")?, &tree("normal,dev")?).join(", ");
-    ensure!(found.is_empty(), "only tests turn on {found}. Name that under [dependencies] in tests/Cargo.toml too");
+    let (all, members) = (tree(&["--workspace"])?, tree(&["--workspace", "--depth=0"])?);
+    for member in members.lines().filter_map(|line| line.split_whitespace().next()) {
+        let found = missing(&tree(&["--package", member])?, &all).join(", ");
+        ensure!(
+            found.is_empty(),
+            "alone, {member} is built without {found}. Each package needs the dev-dependency raftduck-features, and \
+             node/features/Cargo.toml every dependency, with all features that a package asks for"
+        );
+    }
+    let installed = tree(&["--package=raftduck", "--edges=normal", "--depth=1"])?;
+    ensure!(
+        installed.contains("raftduck-features"),
+        "for `cargo install`, raftduck has to depend on raftduck-features"
+    );
     Ok(())
 }
 
-/// Compares two lists of crates with their features.
-fn added_by_tests(programs: &str, tests: &str) -> Vec<String> {
-    let tests = features(tests);
-    let mut added = Vec::new();
-    for (package, used) in features(programs) {
-        let more = tests.get(package).into_iter().flat_map(|tested| tested.difference(&used));
-        added.extend(more.map(|feature| format!("`{feature}` of {package}")));
+/// The features that the crates of one list have only in the list of all.
+fn missing(some: &str, all: &str) -> Vec<String> {
+    let all = features(all);
+    let mut missing = Vec::new();
+    for (package, used) in features(some) {
+        let more = all.get(package).into_iter().flat_map(|all| all.difference(&used));
+        missing.extend(more.map(|feature| format!("`{feature}` of {package}")));
     }
-    added
+    missing
 }
 
 fn features(list: &str) -> BTreeMap<&str, BTreeSet<&str>> {
@@ -40,8 +51,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_features_of_crates_that_the_programs_use_count() {
-        let (programs, tests) = ("a v1|\nb v1|std\nb v1|std (*)", "a v1|testkit (*)\nb v1|std\nc v1|std");
-        assert_eq!(added_by_tests(programs, tests), ["`testkit` of a v1"]);
+    fn only_features_of_crates_that_a_package_uses_count() {
+        let (some, all) = ("a v1|\nb v1|std\nb v1|std (*)", "a v1|testkit (*)\nb v1|std\nc v1|std");
+        assert_eq!(missing(some, all), ["`testkit` of a v1"]);
     }
 }

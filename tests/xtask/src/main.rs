@@ -12,6 +12,7 @@ mod help;
 mod http;
 mod ignored;
 mod lint;
+mod optimised;
 mod package;
 mod peers;
 mod python;
@@ -29,9 +30,9 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser};
 use crate::run::cargo;
 
 /// README's first command, which runs the demo.
-const DEMO_COMMAND: &str = "cargo run --release -- demo";
-/// README's second command, which runs all tests.
-const TEST_COMMAND: &str = "cargo test --release --workspace";
+const DEMO_COMMAND: &str = "cargo run -- demo";
+/// README's command for the tests.
+const TEST_COMMAND: &str = "cargo test";
 /// The script that creates a Kubernetes cluster and runs the end-to-end tests. Its header lists the requirements.
 const E2E_SCRIPT: &str = "tests/e2e/run";
 
@@ -60,7 +61,9 @@ enum Task {
     Fmt,
     /// Checks that no files of a crate import each other.
     Cycles,
-    /// Compiles everything, including the tests.
+    /// Checks that dependencies have the same features in every build.
+    Features,
+    /// Compiles the optimised programs.
     Build,
     /// Lints the Rust code.
     Clippy,
@@ -76,6 +79,8 @@ enum Task {
     },
     /// Runs README's test command.
     Test,
+    /// Runs the tests that it leaves to an optimised build (needs Go).
+    Optimised,
     /// Runs the tests that mount file systems (needs root, or user namespaces).
     Privileged,
     /// Runs the tests that keep a machine busy for long: a round of chaos, series of kills, large tables.
@@ -253,10 +258,8 @@ fn main() -> Result<()> {
             cargo(["fmt", "--all", "--check", "--manifest-path", fuzz::MANIFEST]).run()
         }
         Task::Cycles => cycles::check(),
-        Task::Build => {
-            features::check()?;
-            cargo(["build", "--release", "--workspace", "--lib", "--bins", "--tests"]).run()
-        }
+        Task::Features => features::check(),
+        Task::Build => run::build_programs(),
         Task::Clippy => {
             let clippy = cargo(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
             run_in_own_target(clippy)
@@ -271,10 +274,11 @@ fn main() -> Result<()> {
             cargo(["deny", "--workspace", "check"]).args(checks).run()
         }
         Task::Test => run::documented_command(TEST_COMMAND).run(),
+        Task::Optimised => optimised::run(),
         Task::Privileged => ignored::privileged(),
         Task::Stress { module } => ignored::tests(&format!("{}::stress_", module.unwrap_or_default()))?.run(),
         Task::Combinations => {
-            cargo(["test", "--release", "--workspace", "--lib", "ship::tests::"]).env("ALL_COMBINATIONS", "1").run()
+            cargo(["test", "--release", "--package=raftduck-query", "ship::tests::"]).env("ALL_COMBINATIONS", "1").run()
         }
         Task::Surface { record, programs } => surface::check(record, programs),
         Task::Released => released::program().map(|program| println!("{}", program.display())),
@@ -306,8 +310,8 @@ fn main() -> Result<()> {
         Task::Statements(arguments) => run_real_processes("statements", arguments),
         Task::Logic(arguments) => run_real_processes("logic", arguments),
         Task::Random { statements, seed, seconds } => {
-            // The same test runs for some seconds in `cargo test`, which is why this builds the same.
-            let test = cargo(["test", "--release", "--workspace", "--lib", "random_statements", "--", "--nocapture"]);
+            let test =
+                cargo(["test", "--release", "--package=raftduck-query", "random_statements", "--", "--nocapture"]);
             let test = test.env("RANDOM_STATEMENTS", statements.to_string()).env("RANDOM_SEED", seed.to_string());
             seconds.into_iter().fold(test, |test, seconds| test.env("RANDOM_SECONDS", seconds.to_string())).run()
         }

@@ -18,7 +18,8 @@ pub(crate) fn package() -> Result<()> {
     // Programs for other machines must not look for libraries in a directory of this one.
     let messages =
         cargo(build).env("RAFTDUCK_LIB_HOME", "").args(["--message-format", "json-render-diagnostics"]).output()?;
-    let library = library_folder(&messages).context("the engine's build script names no folder of DuckDB's library")?;
+    let library =
+        library_folder(&messages).context("the build script of raftduck-duckdb names no folder of DuckDB's library")?;
     let name = format!("raftduck-{}-{}", env!("CARGO_PKG_VERSION"), triple()?);
     let package = target_folder().join("package");
     let folder = package.join(&name);
@@ -64,17 +65,15 @@ pub(crate) fn compose() -> Result<()> {
     let target = cache("image")?;
     cargo(["build", "--release", "--locked", "--package", "raftduck", "--package", "raftduck-operator"])
         .env("CARGO_TARGET_DIR", &target)
-        .env("CARGO_INCREMENTAL", "0")
-        .env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "1")
         .env("CARGO_PROFILE_RELEASE_LTO", "thin")
         .run()?;
     CommandLine::new("tests/e2e/compose").env("CARGO_TARGET_DIR", target).run()
 }
 
-/// Finds the library's folder in cargo's message about the engine's build script.
+/// Finds the library's folder in cargo's message about the build script of raftduck-duckdb.
 fn library_folder(messages: &str) -> Option<PathBuf> {
     let message =
-        messages.lines().find(|line| line.contains("build-script-executed") && line.contains("raftduck-engine"))?;
+        messages.lines().find(|line| line.contains("build-script-executed") && line.contains("raftduck-duckdb"))?;
     let message: serde_json::Value = serde_json::from_str(message).ok()?;
     let paths = message.get("linked_paths")?.as_array()?.iter().filter_map(|path| path.as_str());
     let mut folders = paths.filter_map(|path| path.strip_prefix("native=")).map(PathBuf::from);

@@ -53,22 +53,21 @@ fn check_out(commit: &str, source: &Path) -> Result<()> {
     CommandLine::new("tar").arg("-xf", archive).arg("-C", source).run()
 }
 
-/// Builds the program, and returns its folder. Our crates are not optimised: that changes no format, and would take
-/// most of the time.
+/// Builds the program, and returns its folder. It is not optimised: that changes no format, and would take most of the
+/// time.
 fn build(source: &Path) -> Result<PathBuf> {
     let target = source.join("target");
-    copy_dependencies(&target_folder().join("release"), &target.join("release"))?;
-    let lock = fs::read_to_string(source.join("Cargo.lock")).context("reading the release's Cargo.lock")?;
-    // Today's versions wherever the release's requirements allow them. One other version of a macro's dependency would
-    // have most crates compiled again.
+    copy_dependencies(&target_folder().join("debug"), &target.join("debug"))?;
+    // With today's features, profiles and versions, as far as the release allows them, the copies are up to date.
+    let read = |folder: &Path| -> Result<toml::Table> { Ok(fs::read_to_string(folder.join("Cargo.toml"))?.parse()?) };
+    let (today, mut manifest) = (read(&root())?, read(source).context("reading the release's Cargo.toml")?);
+    manifest["profile"] = today["profile"].clone();
+    manifest["workspace"]["resolver"] = today["workspace"]["resolver"].clone();
+    fs::write(source.join("Cargo.toml"), manifest.to_string()).context("writing the release's Cargo.toml")?;
     fs::copy(root().join("Cargo.lock"), source.join("Cargo.lock")).context("copying Cargo.lock")?;
-    let packages = lock.lines().filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'));
-    let settings = packages.filter(|name| name.starts_with("raftduck")).flat_map(|name| {
-        ["opt-level=0", "incremental=false"].map(|setting| format!("--config=profile.release.package.{name}.{setting}"))
-    });
-    let build = cargo(["build", "--release", "--workspace", "--bin", "raftduck"]).args(settings);
+    let build = cargo(["build", "--workspace", "--bin", "raftduck"]).env("CARGO_INCREMENTAL", "0");
     build.current_dir(source).env("CARGO_TARGET_DIR", &target).run()?;
-    Ok(target.join("release"))
+    Ok(target.join("debug"))
 }
 
 /// Copies the compiled dependencies, so that cargo compiles only those that differ. Both releases cannot share one

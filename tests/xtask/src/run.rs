@@ -54,9 +54,9 @@ pub(crate) fn cargo<A: AsRef<OsStr>>(arguments: impl IntoIterator<Item = A>) -> 
     CommandLine::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())).args(arguments)
 }
 
-/// Builds all programs of the workspace. Building only one package could give its dependencies other features.
+/// Builds the optimised programs.
 pub(crate) fn build_programs() -> Result<()> {
-    cargo(["build", "--release", "--workspace", "--bins"]).run()
+    cargo(["build", "--release", "--workspace", "--exclude=xtask", "--bins"]).run()
 }
 
 /// Where [`build_programs`] puts a program.

@@ -158,6 +158,9 @@ pub fn require(control: &Control, what: &str, level: u32) -> Result<(), Problem>
     Ok(())
 }
 
+/// A key with its value, if it exists, and how outdated that may be.
+pub type KeyRead = (Option<KeyWithValue>, Option<Staleness>);
+
 /// Reads keys for one request.
 #[derive(Clone, Copy)]
 pub struct KeyReader<'a> {
@@ -167,17 +170,13 @@ pub struct KeyReader<'a> {
 }
 
 impl<'a> KeyReader<'a> {
-    /// The key with its value, if it exists, and how outdated the answer may be.
-    pub async fn get(self, key: &str) -> Result<(Option<KeyWithValue>, Option<Staleness>), Problem> {
+    /// Reads one key.
+    pub async fn get(self, key: &str) -> Result<KeyRead, Problem> {
         self.get_beside(key, key.to_owned().into()).await
     }
 
     /// Like [`Self::get`], for a key in the partition of the key `other`. A queue's own keys are in that of its name.
-    pub fn get_beside(
-        self,
-        other: &'a str,
-        key: Bytes,
-    ) -> BoxFuture<'a, Result<(Option<KeyWithValue>, Option<Staleness>), Problem>> {
+    pub fn get_beside(self, other: &'a str, key: Bytes) -> BoxFuture<'a, Result<KeyRead, Problem>> {
         Box::pin(async move {
             self.control.view().meta.bucket_count().ok_or_else(Problem::not_ready)?;
             let stays = kv::is_gateway_state(&key);

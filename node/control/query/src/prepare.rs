@@ -298,10 +298,8 @@ impl<'a> Execution<'a> {
     }
 
     /// The names and types of the query's columns; none if DuckDB refuses the query.
-    pub fn result_columns(self, query: Query) -> BoxFuture<'a, Result<Option<Vec<(String, String)>>, StatementError>> {
-        Box::pin(
-            async move { Ok(self.scratch(move |scratch| scratch.result_columns(&query.sql, &query.tables())).await??) },
-        )
+    pub async fn result_columns(self, query: Query) -> Result<Option<Vec<(String, String)>>, StatementError> {
+        Ok(self.scratch(move |scratch| scratch.result_columns(&query.sql, &query.tables())).await??)
     }
 
     /// Plans a query in a process without data, because planning may end the process. This is done once for all queries

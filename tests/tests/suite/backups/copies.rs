@@ -38,6 +38,7 @@ const LISTINGS: [&str; 8] = [
 const KEYS_AND_QUEUES: [&str; 2] = ["SELECT key, value FROM raftduck.kv", "FROM raftduck.schedules"];
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn copies_of_a_random_cluster_behave_like_it() -> Result<()> {
     let seeds = env::var("COPY_SEEDS").unwrap_or_else(|_| SEEDS.to_owned());
     let (first, end) = seeds.split_once("..").context("COPY_SEEDS is FIRST..END")?;

@@ -96,6 +96,7 @@ const UPGRADE: &[&str] = &[
     "Cargo.lock",
     "node/consensus",
     "node/control",
+    "node/duckdb",
     "node/engine",
     "node/jobs",
     "node/model",
@@ -124,10 +125,12 @@ const FUZZ: &[&str] = &[
 pub(super) const STEPS: &[Step] = &[
     step(Main, "fmt", "fmt", minutes(1, 1, 5)),
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
+    step(Main, "features", "features", minutes(1, 1, 5)),
     step(Main, "build", "build", minutes(20, 40, 75)).after(&["fmt"]),
     step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
+    step(Main, "test", "test", minutes(15, 20, 45)).after(&["build"]),
     // Includes the short forms of `statements` and `random`.
-    step(Main, "test", "test", minutes(17, 20, 45)).after(&["build"]),
+    step(Main, "optimised", "optimised", minutes(12, 12, 40)).after(&["test"]),
     step(Main, "chaos", "stress chaos", minutes(3, 4, 15)).after(&["test"]),
     step(Main, "privileged", "privileged", minutes(1, 2, 15)).after(&["test"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
@@ -143,7 +146,7 @@ pub(super) const STEPS: &[Step] = &[
     step(Background, "clippy", "clippy", minutes(35, 65, 85)),
     // The following steps do not run beside the tests. Those count elections, and generating code slows down the
     // stores' disk. This one compiles the stores' core again, with overflow checks and assertions.
-    step(Background, "simulate", "simulate --test", minutes(5, 10, 60)).after(&["test"]),
+    step(Background, "simulate", "simulate --test", minutes(5, 10, 60)).after(&["optimised"]),
     step(Main, "console", "console --check", minutes(10, 12, 30))
         .after(&["simulate"])
         .unless(no_node)

@@ -81,7 +81,7 @@ impl Queue {
         let (mut data, mut gone, mut unpacked) = (0, 0, 0);
         let fits = |chunk: &&Chunk| {
             (data, gone, unpacked) =
-                (data + chunk.data.len(), gone + chunk.gone.len(), unpacked + chunk.unpacked_bytes);
+                (data + chunk.data.size(), gone + chunk.gone.size(), unpacked + chunk.unpacked_bytes);
             data <= limits::ENTRY_BYTES && data + gone <= limits::REWRITE_BYTES && unpacked <= UNPACKED_BYTES
         };
         self.chunks.iter().take_while(fits).count()

@@ -61,7 +61,7 @@ impl Spool {
 }
 
 impl Spooled {
-    pub fn len(&self) -> usize {
+    pub fn size(&self) -> usize {
         match self {
             Self::Memory(bytes) => bytes.len(),
             Self::File { length, .. } => *length,

@@ -147,11 +147,13 @@ enum Outcome {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn random_statements_have_the_results_of_a_single_duckdb() {
     check_statements(&PLACEMENTS);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn random_statements_have_the_results_of_a_single_duckdb_when_spread() {
     let spread = |(number, in_place, many_groups): (usize, bool, bool)| Placement {
         division: Division { in_place, many_groups },

@@ -126,7 +126,7 @@ impl SpooledPlan {
             && bytes < BATCH_BYTES
             && let Some(SpooledPart { mut planned, data, gone }) = queue.pop_front()
         {
-            bytes += data.len() + gone.len();
+            bytes += data.size() + gone.size();
             (planned.part.data, planned.part.gone) = (data.read().await?, gone.read().await?);
             batch.push(planned);
         }
