@@ -219,7 +219,8 @@ async fn a_session_is_kept_for_each_set_of_given_tables_and_gets_their_new_rows(
     for (name, value, idle) in [("a", 1, 1), ("b", 2, 2), ("a", 1, 2), ("a", 3, 2)] {
         let given = Table { name: name.into(), ..table() };
         let rows = RecordBatch::try_new(arrow_schema::of_answer(&given), vec![Arc::new(Int64Array::from(vec![value]))]);
-        let query_tables = vec![given::QueryTable { table: given, rows: vec![batch::encode(&rows.unwrap()).unwrap()] }];
+        let query_tables =
+            vec![raftduck_duckdb::QueryTable { table: given, rows: vec![batch::encode(&rows.unwrap()).unwrap()] }];
         let spec = QuerySpec { query_tables, ..QuerySpec::new("", vec![table()], Duration::from_secs(60)) };
         let query = store.shared().running.register(Instant::now() + spec.timeout);
         let session = begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec).unwrap().session;
