@@ -31,6 +31,7 @@ async fn select(client: &Client, sql: &str) -> Result<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn each_row_is_converted_once_across_kills_snapshots_and_retries() -> Result<()> {
     let (mut cluster, clients) = start(&["--log-size", "1MiB"]).await?;
     let mut alterations = Alterations::start(&clients, Duration::from_millis(300)).await?;
@@ -61,6 +62,7 @@ async fn each_row_is_converted_once_across_kills_snapshots_and_retries() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn of_a_change_and_a_concurrent_row_that_violates_it_exactly_one_succeeds() -> Result<()> {
     let (_cluster, [first, second]) = start(&[]).await?;
     for round in 0..12 {

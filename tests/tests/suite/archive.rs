@@ -90,6 +90,7 @@ async fn start_archiving(workers: u16, folder: &Path, timing: &[&str]) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn the_archive_follows_every_kind_of_change_and_copies_only_that() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
@@ -150,6 +151,7 @@ async fn restore(client: &Client, id: &str, request: OperationRequest) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn points_that_are_taken_during_transfers_have_whole_transactions() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (cluster, client) = start_archiving(4, folder.path(), &[OFTEN]).await?;
@@ -215,6 +217,7 @@ async fn a_late_commit_is_found_although_counts_stay_the_same_and_only_its_segme
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_archive_goes_on_when_the_level_is_raised_to_that_of_transactions() -> Result<()> {
     let (folder, data) = (tempfile::tempdir()?, tempfile::tempdir()?);
     let (folder, data) = (folder.path(), data.path().join("volume"));

@@ -75,6 +75,7 @@ impl Shell<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_backup_restores_everything_into_other_partitions_and_nothing_while_a_file_is_damaged() -> Result<()> {
     let ((source, old), (target, new), folder) = (start(12).await?, start(5).await?, tempfile::tempdir()?);
     let (source, target) = (Shell(&source, folder.path()), Shell(&target, folder.path()));

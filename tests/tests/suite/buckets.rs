@@ -42,6 +42,7 @@ async fn execute(client: &Client, sql: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn writes_have_checksums_only_where_they_are_required() -> Result<()> {
     let mock = Mock::start().await?;
     for needs_checksums in [false, true] {
@@ -62,6 +63,7 @@ async fn writes_have_checksums_only_where_they_are_required() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_refusal_is_not_retried_and_names_its_cause() -> Result<()> {
     for (status, code) in
         [(400, "ExpiredToken"), (403, "AccessDenied"), (405, "MethodNotAllowed"), (501, "NotImplemented")]
@@ -90,6 +92,7 @@ async fn a_refusal_is_not_retried_and_names_its_cause() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn every_operation_outlasts_transient_failures() -> Result<()> {
     let mock = Mock::start().await?;
     let (slow_down, timeout) = (Fault::Error(503, "SlowDown"), Fault::Error(400, "RequestTimeout"));
@@ -115,6 +118,7 @@ async fn every_operation_outlasts_transient_failures() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn copy_ignores_strange_keys_or_names_them() -> Result<()> {
     let mock = Mock::start().await?;
     let strange = ["empty//x.txt", "dot/./x.txt", "dots/../x.txt", "control/\u{1}&.txt", "slash/a.csv/"];
@@ -161,6 +165,7 @@ fn read_plainly(mock: &Mock, backup: &str, sql: &str) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_archive_goes_on_where_nothing_can_be_replaced_or_deleted() -> Result<()> {
     let mock = Mock::start().await?;
     mock.state.lock().needs_checksums = true;

@@ -84,6 +84,7 @@ impl TwoGateways {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn rows_that_are_sent_after_a_change_of_type_are_not_converted() {
     let mut gateways = TwoGateways::start().await;
     gateways.second.ddl("CREATE TABLE t (k INTEGER, v INTEGER) PARTITIONED BY (k)").await.unwrap();
@@ -101,6 +102,7 @@ async fn rows_that_are_sent_after_a_change_of_type_are_not_converted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_gateway_that_is_behind_never_uses_an_old_table() {
     let mut gateways = TwoGateways::start().await;
     gateways.first.ddl("CREATE TABLE t (k BIGINT)").await.unwrap();
@@ -180,6 +182,7 @@ async fn a_change_that_is_sent_again_under_its_key_is_made_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_gateway_that_is_behind_never_reads_by_an_old_name_or_view() {
     let mut gateways = TwoGateways::start().await;
     let create = ["CREATE TABLE a (a BIGINT)", "CREATE TABLE b (b BIGINT)", "CREATE VIEW v AS SELECT -1"];
@@ -201,6 +204,7 @@ async fn a_gateway_that_is_behind_never_reads_by_an_old_name_or_view() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn readers_see_the_old_table_or_its_replacement() {
     let gateways = TwoGateways::start().await;
     let replace = SqlRequest::new("CREATE OR REPLACE TABLE t PARTITIONED BY (k) AS SELECT range AS k FROM range(500)");

@@ -80,6 +80,7 @@ const STEPS: &[(&str, u64, &str, &str)] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn rows_are_changed_deleted_and_copied_on_any_number_of_workers() -> Result<()> {
     for (workers, partitioned) in [(3, ""), (5, "PARTITIONED BY (k)")] {
         let (_cluster, client) =
@@ -119,6 +120,7 @@ async fn rows_are_changed_deleted_and_copied_on_any_number_of_workers() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_statement_under_a_key_is_done_once_though_it_would_find_other_rows() -> Result<()> {
     let (_cluster, client) = Cluster::start().await?.with_client()?;
     client.ddl("CREATE TABLE t (k BIGINT, n BIGINT)").await?;
@@ -171,6 +173,7 @@ const MANY: u64 = 2_500_000;
 const FEW: u64 = 300_000;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_delete_counts_the_rows_of_its_earlier_steps() -> Result<()> {
     let (cluster, client) =
         Cluster::start_with(ClusterConfig { controls: 2, ..ClusterConfig::default() }).await?.with_client()?;
@@ -206,6 +209,7 @@ async fn a_delete_counts_the_rows_of_its_earlier_steps() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_statement_that_wrote_nothing_may_be_done_later_under_its_key() -> Result<()> {
     let (_cluster, client) = Cluster::start().await?.with_client()?;
     change(&client, "CREATE TABLE sizes AS SELECT range AS id, 1 AS size FROM range(50000)", None).await?;
@@ -230,6 +234,7 @@ async fn a_statement_that_wrote_nothing_may_be_done_later_under_its_key() -> Res
 /// Statements that are only correct for the rows that they read, however many there are and whoever changes them
 /// meanwhile.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_change_that_depends_on_all_rows_sees_one_state_of_them() -> Result<()> {
     let (cluster, client) = Cluster::start().await?.with_client()?;
     let run = |sql: &'static str| {
@@ -273,6 +278,7 @@ async fn a_change_that_depends_on_all_rows_sees_one_state_of_them() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_interrupted_statement_is_completed_by_a_retry_or_fails() -> Result<()> {
     let cluster = Cluster::start().await?;
     let client = cluster.retrying_client()?.with_retries(0);
@@ -360,6 +366,7 @@ async fn stress_updates_of_the_same_rows_are_all_in_while_workers_are_killed() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn create_table_as_takes_its_name_last_and_drops_only_its_own_table() -> Result<()> {
     let (_cluster, client) = Cluster::start().await?.with_client()?;
     let mut failed = 0;

@@ -18,6 +18,7 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/suite/transcrip
 type Environment = Vec<(&'static str, String)>;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn commands_print_what_their_transcripts_say() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     let worker = cluster.worker_addresses()[0].clone();
@@ -113,6 +114,7 @@ fn fits(wanted: &str, line: &str) -> bool {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn only_the_placeholder_matches_any_text() {
     assert!(fits("3 rows ([..] ms)", "3 rows (1.2 ms)") && fits("[..]", "") && fits("a", "a"));
     assert!(!fits("3 rows ([..] ms)", "4 rows (1.2 ms)") && !fits("a", "ab") && !fits("[..]b", "a"));

@@ -14,6 +14,7 @@ use raftduck_wire::client::KeyIs;
 use raftduck_wire::http::SqlRequest;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn what_was_acknowledged_survives_kill_9_of_everything_at_any_moment() -> Result<()> {
     const TIMES: u64 = 5;
     let config = ClusterConfig { apply_settings: ClusterConfig::MIXED_APPLY_SETTINGS, ..ClusterConfig::default() };

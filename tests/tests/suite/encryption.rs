@@ -30,6 +30,7 @@ async fn call(worker: &str, certificates: Option<&Path>) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_cluster_begins_to_use_tls_while_it_serves() -> Result<()> {
     let (mut cluster, client) = Cluster::start().await?.with_client()?;
     let [ours, strange] = ["ours", "strange"].map(|name| cluster.folder().join(name));

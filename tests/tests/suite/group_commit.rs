@@ -18,6 +18,7 @@ async fn insert(client: &Client, request: u32, value: u32) -> Result<RowsAnswer,
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn each_request_of_a_group_takes_effect_once_whatever_the_others_are() -> Result<()> {
     let (_cluster, client) = Cluster::start().await?.with_client()?;
     client.ddl("CREATE TABLE t (id INTEGER, request INTEGER, value INTEGER) PARTITIONED BY (id)").await?;

@@ -101,6 +101,7 @@ fn header_value<'a>(reply: &'a Response, name: &str) -> Option<&'a str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn rows_come_and_go_as_parquet_and_compressed() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     content::load(&cluster.retrying_client()?, 20_000).await?;

@@ -226,6 +226,7 @@ async fn keys_are_read_and_written_in_every_way_that_is_documented() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn concurrent_counters_are_exact_whichever_store_is_killed() -> Result<()> {
     let (mut cluster, client) = Cluster::start().await?.with_client()?;
     let mut counters = Counters::start(&[client.clone(), client.clone(), client.clone()]);

@@ -22,6 +22,7 @@ fn under(key: &str) -> RowsOptions {
 /// Attempts that the client aborts later and later, so that each leaves the request in another state. A column is added
 /// after each, so that rows get larger and are split differently into log entries.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_request_that_comes_again_is_there_once_though_columns_were_added_and_everything_was_killed() -> Result<()> {
     const ROWS: u64 = 40_000;
     let (mut cluster, client) = Cluster::start().await?.with_client()?;

@@ -63,6 +63,7 @@ impl Pair {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_missing_protection_is_a_warning() -> Result<()> {
     // macOS rejects the memory limit, and gVisor ignores it.
     for system in ["RLIMIT_ERRNO=EINVAL", "RLIMIT_ERRNO=0"] {

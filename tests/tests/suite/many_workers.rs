@@ -284,6 +284,7 @@ async fn check_large_given_tables(client: &Client) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn five_workers_answer_as_one_also_when_one_is_gone() -> Result<()> {
     // Stores exchange the rows of tables of any size.
     let control_flags = &["--exchange-from=0B"];

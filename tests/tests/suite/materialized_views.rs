@@ -87,11 +87,13 @@ async fn views_equal_their_queries(workers: u16, partitions: u32, seed: u64, ste
 
 /// With so many partitions, neighbours share the terms of a condition.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn views_equal_their_queries_on_one_worker() -> Result<()> {
     views_equal_their_queries(1, 37, 1, 30).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn views_equal_their_queries_on_five_workers() -> Result<()> {
     views_equal_their_queries(5, 12, 2, 12).await
 }
@@ -101,6 +103,7 @@ async fn wait_for(client: &Client, sql: &str, expected: Value) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn gateways_refresh_views_by_themselves() -> Result<()> {
     const COVERED: &str = "SELECT covered_rows FROM raftduck.materialized_views WHERE view_name = 'sums'";
     let (_cluster, client) = start(1, 3).await?;
@@ -125,6 +128,7 @@ async fn gateways_refresh_views_by_themselves() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_history_counts_each_expired_row_once() -> Result<()> {
     const TOTALS: &str = "SELECT sum(n)::INTEGER, sum(total)::INTEGER FROM days";
     let (mut cluster, client) = start(3, 4).await?;

@@ -63,6 +63,7 @@ fn in_postman(text: &str) -> Result<Vec<Example>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn every_published_example_is_answered() -> Result<()> {
     let cluster = Cluster::start().await?;
     let http = in_http(&fs::read_to_string(format!("{EXAMPLES}/metrics.http"))?);
@@ -86,6 +87,7 @@ async fn every_published_example_is_answered() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn the_average_is_duckdbs_to_the_last_bit_while_a_worker_is_gone() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     let client = direct().build()?;
@@ -171,6 +173,7 @@ async fn the_average_is_duckdbs_to_the_last_bit_while_a_worker_is_gone() -> Resu
 
 /// A regression test: each of these clients left a gateway process behind, until the worker ran out of memory.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn clients_that_give_up_before_a_worker_has_a_cluster_leave_nothing_behind() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let address = loopback(port::free_block(1)?);

@@ -70,6 +70,7 @@ async fn copy_out(client: &Client, sql: &str) -> Result<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_token_is_the_password_until_it_is_removed() -> Result<()> {
     let cluster = start().await?;
     let tokens = cluster.folder().join("tokens");
@@ -107,6 +108,7 @@ async fn a_token_is_the_password_until_it_is_removed() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn parameters_and_results_have_their_types() -> Result<()> {
     let cluster = start().await?;
     let client = connect(&cluster).await?;
@@ -137,6 +139,7 @@ async fn parameters_and_results_have_their_types() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn copy_keeps_every_value_in_every_format() -> Result<()> {
     let cluster = start().await?;
     let client = connect(&cluster).await?;
@@ -167,6 +170,7 @@ async fn copy_keeps_every_value_in_every_format() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn endless_queries_are_read_in_parts_and_cancelled() -> Result<()> {
     let cluster = start().await?;
     let mut client = connect(&cluster).await?;

@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn contended_upserts_lose_no_update_and_replicas_decide_alike() -> Result<()> {
     const WRITERS: usize = 4;
     const ROUNDS: usize = 5;
@@ -58,6 +59,7 @@ async fn contended_upserts_lose_no_update_and_replicas_decide_alike() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_retry_completes_a_large_update_whose_gateway_was_killed() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     let mut updates = LargeUpdates::create(&cluster, 20_000).await?;

@@ -35,6 +35,7 @@ impl PlainClient {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn jobs_are_added_completed_and_managed() -> Result<()> {
     let cluster = Cluster::start().await?;
     let plain = PlainClient { http: direct().build()?, base: cluster.url().to_owned() };
@@ -149,6 +150,7 @@ async fn jobs_are_added_completed_and_managed() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn without_memory_new_jobs_are_refused_but_leased_ones_can_end() -> Result<()> {
     let cluster = Cluster::start_with(ClusterConfig { worker_memory: "256MiB", ..ClusterConfig::default() }).await?;
     let client = cluster.retrying_client()?;

@@ -30,6 +30,7 @@ async fn wait_for_more_rows(load: &Load, what: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn recovery_from_the_last_store_loses_no_acknowledged_row_and_clients_only_see_a_pause() -> Result<()> {
     // Few partitions, since their replicas are restored one after the other.
     let mut cluster = Cluster::start_with(ClusterConfig { partitions: 4, ..ClusterConfig::default() }).await?;
@@ -102,6 +103,7 @@ fn fail_at_later_entry(rows: &Path, later: u64) -> Result<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_entry_that_no_store_can_apply_stops_its_partition_until_a_person_passes_over_it() -> Result<()> {
     let (mut cluster, client) =
         Cluster::start_with(ClusterConfig { partitions: 1, ..ClusterConfig::default() }).await?.with_client()?;

@@ -122,6 +122,7 @@ async fn stress_another_gateway_writes_the_missing_rows_of_a_job_whose_gateway_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn scheduled_statements_delete_old_rows_and_invalid_ones_are_reported() -> Result<()> {
     let (_cluster, client) = Cluster::start().await?.with_client()?;
     client.ddl("CREATE TABLE readings (ts TIMESTAMP, v BIGINT)").await?;

@@ -28,6 +28,7 @@ fn scripts() -> Result<Vec<PathBuf>> {
 
 /// PostgreSQL's text format has `t` for `true`, and `1` for the DOUBLE `1.0`.
 #[allow(clippy::ptr_arg, reason = "the signature is sqllogictest's")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn as_postgres(line: &String) -> String {
     let words = line.split_whitespace().map(|word| match word {
         "true" => "t",
@@ -58,6 +59,7 @@ async fn run(protocol: Protocol, workers: u16) -> Result<()> {
 
 /// Each of three workers has all partitions. Of five, none has.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn http_on_three_workers() -> Result<()> {
     run(Protocol::Http, 3).await
 }

@@ -83,6 +83,7 @@ async fn reads_several_times_at_once(config: ClusterConfig) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn several_times_are_read_at_once_by_stores_that_exchange_rows() -> Result<()> {
     reads_several_times_at_once(ClusterConfig {
         workers: 5,
@@ -93,6 +94,7 @@ async fn several_times_are_read_at_once_by_stores_that_exchange_rows() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn several_times_are_read_at_once_by_all_replicas() -> Result<()> {
     reads_several_times_at_once(ClusterConfig { control_flags: &["--spread-from=0B"], ..Default::default() }).await
 }
@@ -115,6 +117,7 @@ async fn apply(changes: &mut Changes, balances: &mut BTreeMap<i64, i64>) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn the_stream_has_whole_transactions_in_commit_order() -> Result<()> {
     const TRANSFERS: i64 = 5;
     let config = ClusterConfig { workers: 4, partitions: 6, ..ClusterConfig::default() };

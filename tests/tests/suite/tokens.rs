@@ -26,6 +26,7 @@ async fn gateway(cluster: &Cluster, rights: &str) -> Result<(Process, Client)> {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_token_is_revoked_although_another_line_has_a_typo() -> Result<()> {
     let cluster = Cluster::start_with(ClusterConfig { workers: 1, partitions: 2, ..ClusterConfig::default() }).await?;
     let (_gateway, leaver) = gateway(&cluster, "write\nann read").await?;
@@ -49,6 +50,7 @@ async fn run(client: &Client, sql: &str) -> Result<Value, String> {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
     let config = ClusterConfig { workers: 1, partitions: 2, ..ClusterConfig::default() };
     let (cluster, admin) = Cluster::start_with(config).await?.with_client()?;
@@ -138,6 +140,7 @@ async fn a_limited_token_sees_and_changes_only_its_own() -> Result<()> {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_limited_token_cannot_change_what_the_names_in_a_view_mean() -> Result<()> {
     let config = ClusterConfig { workers: 1, partitions: 2, ..ClusterConfig::default() };
     let (cluster, admin) = Cluster::start_with(config).await?.with_client()?;

@@ -30,6 +30,7 @@ const WITHIN: [(&str, &str); 6] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn every_type_can_be_inserted_in_every_way_and_returned_in_every_format() -> Result<()> {
     let cluster = Cluster::start_with(ClusterConfig { workers: 1, partitions: 3, ..ClusterConfig::default() }).await?;
     let client = cluster.retrying_client()?;
@@ -51,6 +52,7 @@ async fn every_type_can_be_inserted_in_every_way_and_returned_in_every_format() 
 /// The second attempt draws other numbers, and has to use the first one's: otherwise it would be refused, or would send
 /// rows to partitions that do not know them.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_retry_writes_each_row_once_although_a_volatile_default_decides_its_partition() -> Result<()> {
     let cluster = Cluster::start_with(ClusterConfig { workers: 1, ..ClusterConfig::default() }).await?;
     let client = cluster.retrying_client()?;

@@ -51,6 +51,7 @@ async fn copies_of_a_random_cluster_behave_like_it() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_dump_keeps_the_extreme_values_of_all_types() -> Result<()> {
     let ((source, old), (target, new)) = tokio::try_join!(start(3), start(2))?;
     fill_types(&old).await?;

@@ -10,6 +10,7 @@ use super::{Shell, start};
 use crate::volumes::shop;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn sequences_go_on_where_they_stood_also_if_the_catalog_has_not_changed_since() -> Result<()> {
     let ((source, old), (target, new)) = tokio::try_join!(start(3), start(2))?;
     let folder = tempfile::tempdir()?;
@@ -34,6 +35,7 @@ async fn sequences_go_on_where_they_stood_also_if_the_catalog_has_not_changed_si
 
 /// That release recorded sequences as they stood at the last change of the catalog.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_backup_of_92085f8a_is_restored_with_sequences_beyond_its_rows() -> Result<()> {
     let (target, client) = start(2).await?;
     let fixture = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("fixtures/backup-92085f8a");

@@ -8,6 +8,7 @@ use raftduck_wire::http::SqlRequest;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn old_rows_are_deleted_once_and_alike_on_all_replicas() -> Result<()> {
     let config = ClusterConfig { partitions: 1, worker_flags: &["--compaction=eager"], ..ClusterConfig::default() };
     let (mut cluster, client) = Cluster::start_with(config).await?.with_client()?;

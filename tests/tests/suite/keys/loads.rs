@@ -59,6 +59,7 @@ impl<'a> Chunk<'a> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_load_is_written_again_only_if_its_rows_are_certainly_deleted() -> Result<()> {
     let (_cluster, client) = Cluster::start().await?.with_client()?;
     for (table, distribution) in [("together", ""), ("hashed", "PARTITIONED BY (id)"), ("copied", "WITH (replicated)")]

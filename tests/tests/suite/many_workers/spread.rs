@@ -29,6 +29,7 @@ async fn wait_for_plan(client: &Client, sql: &str, part: &'static str) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn three_workers_share_a_query_unless_one_alone_is_better() -> Result<()> {
     let config = ClusterConfig { control_flags: &["--spread-from=0B"], ..ClusterConfig::default() };
     let (mut cluster, client) = Cluster::start_with(config).await?.with_client()?;
@@ -70,6 +71,7 @@ async fn three_workers_share_a_query_unless_one_alone_is_better() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn the_fewest_stores_send_a_broadcast_table_and_all_see_its_changes() -> Result<()> {
     let config = ClusterConfig { workers: 5, control_flags: &["--spread-from=0B"], ..ClusterConfig::default() };
     let (_cluster, client) = Cluster::start_with(config).await?.with_client()?;

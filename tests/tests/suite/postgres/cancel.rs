@@ -16,6 +16,7 @@ async fn until_running(gateway: &Client, count: usize) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_cancel_request_at_any_gateway_ends_the_query() -> Result<()> {
     let config = ClusterConfig { workers: 2, partitions: 2, controls: 2, ..ClusterConfig::default() };
     let cluster = Cluster::start_with(config).await?;

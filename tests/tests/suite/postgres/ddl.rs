@@ -26,6 +26,7 @@ pub(super) async fn start(workers: u16) -> Result<(Cluster, Client, Client)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn each_change_is_hidden_from_others_and_can_be_rolled_back() -> Result<()> {
     let (_cluster, own, other) = start(5).await?;
     let before = "1|one|1.25 2|two|2.75";
@@ -81,6 +82,7 @@ async fn each_change_is_hidden_from_others_and_can_be_rolled_back() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn writers_and_changes_wait_for_a_draft_until_it_or_its_gateway_ends() -> Result<()> {
     let (mut cluster, own, other) = start(1).await?;
     let watcher = connect(&cluster).await?;
@@ -124,6 +126,7 @@ async fn writers_and_changes_wait_for_a_draft_until_it_or_its_gateway_ends() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn no_write_goes_to_a_table_that_was_swapped_out() -> Result<()> {
     let (cluster, own, other) = start(3).await?;
     let watcher = connect(&cluster).await?;
@@ -156,6 +159,7 @@ async fn no_write_goes_to_a_table_that_was_swapped_out() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_snapshot_does_not_take_a_replaced_table_for_empty() -> Result<()> {
     let (_cluster, own, other) = start(1).await?;
     own.batch_execute("CREATE MATERIALIZED VIEW m WITH (refresh = 'manual') AS FROM t").await?;
@@ -177,6 +181,7 @@ async fn a_snapshot_does_not_take_a_replaced_table_for_empty() -> Result<()> {
 
 /// Regression: rows that an `UPDATE` had just replaced, or a `ROLLBACK` removed, made the change fail.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_change_is_checked_against_the_rows_that_transactions_leave() -> Result<()> {
     let (_cluster, own, other) = start(3).await?;
     let add_nulls = "INSERT INTO t SELECT range, '', NULL FROM range(10, 30)";
@@ -203,6 +208,7 @@ async fn a_change_is_checked_against_the_rows_that_transactions_leave() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_reader_sees_a_swapped_table_together_with_the_rows_of_its_transaction() -> Result<()> {
     let (_cluster, own, other) = start(3).await?;
     own.batch_execute("CREATE TABLE version AS SELECT 0 AS n; CREATE TABLE data AS SELECT 0 AS n").await?;

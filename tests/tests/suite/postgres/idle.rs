@@ -35,6 +35,7 @@ async fn no_query_runs(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_session_that_is_idle_for_too_long_ends_and_writes_nothing() -> Result<()> {
     let cluster = start().await?;
     let client = connect(&cluster).await?;
@@ -57,6 +58,7 @@ async fn a_session_that_is_idle_for_too_long_ends_and_writes_nothing() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn slow_clients_delay_no_others() -> Result<()> {
     let cluster = start().await?;
     let client = connect(&cluster).await?;
@@ -76,6 +78,7 @@ async fn slow_clients_delay_no_others() -> Result<()> {
 
 /// Previously, the gateway waited for the Sync until its time to drain had passed, and gave no reason.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_client_that_has_only_prepared_a_statement_is_told_of_a_shutdown() -> Result<()> {
     let mut cluster = start().await?;
     let mut stream = logged_in(&cluster).await?;

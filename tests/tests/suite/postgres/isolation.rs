@@ -226,6 +226,7 @@ async fn run(admin: &Client, sessions: &[Arc<Client>], case: &str, level: usize)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn both_levels_have_the_outcomes_of_postgresql() -> Result<()> {
     let cluster = Cluster::start_with(ClusterConfig { workers: 4, partitions: 6, ..ClusterConfig::default() }).await?;
     let (admin, mut sessions) = (connect(&cluster).await?, Vec::new());

@@ -7,6 +7,7 @@ use super::ddl::start;
 use super::transactions::{outcome, wait_for};
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn locks_hold_across_gateways_and_a_frozen_holder_loses_them_with_its_writes() -> Result<()> {
     let (mut cluster, own, other) = start(3).await?;
     own.batch_execute("CREATE TABLE u (k INTEGER UNIQUE, writer TEXT)").await?;
@@ -24,6 +25,7 @@ async fn locks_hold_across_gateways_and_a_frozen_holder_loses_them_with_its_writ
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn one_of_two_gateways_gets_each_unique_key_on_five_workers() -> Result<()> {
     let (_cluster, own, other) = start(5).await?;
     own.batch_execute("ALTER TABLE t ADD UNIQUE (a)").await?;

@@ -45,6 +45,7 @@ pub(super) async fn exchange(stream: &mut TcpStream, bytes: &[u8]) -> Result<Str
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_error_drops_the_rows_and_the_rest_of_its_pipeline() -> Result<()> {
     let cluster = start().await?;
     let (client, mut stream) = (connect(&cluster).await?, logged_in(&cluster).await?);
@@ -67,6 +68,7 @@ async fn an_error_drops_the_rows_and_the_rest_of_its_pipeline() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_malformed_message_ends_only_its_connection() -> Result<()> {
     let cluster = start().await?;
     let client = connect(&cluster).await?;
@@ -81,6 +83,7 @@ async fn a_malformed_message_ends_only_its_connection() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_message_that_is_too_large_is_refused_with_its_limit() -> Result<()> {
     let cluster = start().await?;
     let (client, large) = (connect(&cluster).await?, "x".repeat(65 << 20));
@@ -105,6 +108,7 @@ async fn a_message_that_is_too_large_is_refused_with_its_limit() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_gateway_with_a_certificate_offers_and_requires_tls() -> Result<()> {
     let mut cluster = start().await?;
     let mut idle = logged_in(&cluster).await?;

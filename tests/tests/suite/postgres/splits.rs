@@ -14,6 +14,7 @@ async fn start(workers: u16) -> Result<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn open_transactions_history_and_views_pass_through_splits() -> Result<()> {
     let mut cluster = start(3).await?;
     let (other, writer, reader) = (connect(&cluster).await?, connect(&cluster).await?, connect(&cluster).await?);
@@ -53,6 +54,7 @@ async fn open_transactions_history_and_views_pass_through_splits() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn stores_and_gateways_hash_every_type_of_key_alike() -> Result<()> {
     let cluster = start(1).await?;
     let session = connect(&cluster).await?;
@@ -99,6 +101,7 @@ async fn stores_and_gateways_hash_every_type_of_key_alike() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn keys_watches_and_retries_pass_through_splits() -> Result<()> {
     let (cluster, client) = start(1).await?.with_client()?;
     client.ddl("CREATE TABLE t (n INTEGER)").await?;
@@ -128,6 +131,7 @@ async fn keys_watches_and_retries_pass_through_splits() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn one_worker_becomes_three_and_the_copies_follow() -> Result<()> {
     let mut cluster = start(1).await?;
     let session = connect(&cluster).await?;

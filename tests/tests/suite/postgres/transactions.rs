@@ -29,6 +29,7 @@ pub(super) async fn wait_for_waiter(client: &Client) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn the_sum_holds_during_transfers_on_five_workers() -> Result<()> {
     let cluster = Cluster::start_with(ClusterConfig { workers: 5, ..ClusterConfig::default() }).await?;
     let reader = connect(&cluster).await?;
@@ -122,6 +123,7 @@ async fn a_transaction_ends_with_its_client_its_gateway_or_on_request() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_large_write_that_fails_at_its_end_leaves_nothing() -> Result<()> {
     let cluster = Cluster::start_with(ClusterConfig { workers: 1, partitions: 3, ..ClusterConfig::default() }).await?;
     let client = connect(&cluster).await?;

@@ -32,6 +32,7 @@ async fn run_job(client: &Client, sql: &str) -> Result<Option<String>> {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_job_gets_what_its_author_would() -> Result<()> {
     let (cluster, admin) = start().await?;
     let (_gateway, bob) = gateway(&cluster, "write name=bob").await?;
@@ -69,6 +70,7 @@ async fn a_job_gets_what_its_author_would() -> Result<()> {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn refused_and_padded_statements_are_logged_once() -> Result<()> {
     let (cluster, admin) = start().await?;
     let (_gateway, eve) = gateway(&cluster, "read name=eve").await?;

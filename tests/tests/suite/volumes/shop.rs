@@ -85,7 +85,7 @@ async fn check(cluster: &Cluster, steps: &[Step]) -> Result<()> {
     let time = answer(cluster, ADMIN, "SELECT value FROM raftduck.kv WHERE key = 'opened/time'").await?;
     let position = answer(cluster, ADMIN, "SELECT value FROM raftduck.kv WHERE key = 'opened/position'").await?;
     for &(login, sql, expected) in steps {
-        let sql = sql.replace("$time", &time).replace("$position", &position);
+        let sql = sql.replace("$time", time.trim()).replace("$position", position.trim());
         match answer(cluster, login, &sql).await {
             Ok(rows) => assert_eq!(rows, expected, "{}: {sql}", login.0),
             Err(error) => {
