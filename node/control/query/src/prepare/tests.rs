@@ -89,6 +89,7 @@ fn statements_with_many_names_are_parsed_quickly() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "measures the stack: cargo xtask optimised")]
 fn typical_analytical_statements_run_on_a_store() {
     let scratch = Scratch::open().unwrap();
     let step = "SELECT k, name, nullif(n, 0) + n AS n FROM {} WHERE n BETWEEN 1 AND 5 AND name IS NOT NULL";
