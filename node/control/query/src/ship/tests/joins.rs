@@ -166,6 +166,7 @@ pub(super) fn assert_same_as_duckdb(statements: &[&str]) {
 
 /// Combines joins, conditions and select lists. However a statement is divided, its result is the same as DuckDB's.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn combinations_of_joins_conditions_and_aggregates_match_duckdb() {
     // The tables without a partition key, and for how many statements the stores have to do more than send rows.
     for (turn, (keyless, least)) in (0..).zip([(vec![], 75), (vec!["item"], 30), (vec!["orders", "item"], 10)]) {
