@@ -42,6 +42,7 @@ fn refused_rows_take_no_memory_beyond_the_bound() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn a_body_of_commas_is_left_at_the_first_cell_too_many() {
     for (head, said) in [("", "1600 columns"), ("a,b\n", "more cells")] {
         let body = head.to_owned() + &",".repeat(50 << 20);
@@ -51,6 +52,7 @@ fn a_body_of_commas_is_left_at_the_first_cell_too_many() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn empty_rows_cannot_take_memory_beyond_the_bound() {
     let error = try_read(Format::Ndjson, &wide(limits::COLUMNS), "{}\n".repeat(40_000)).unwrap_err();
     assert!(matches!(error, IngestError::TooLarge { .. }), "{error}");
