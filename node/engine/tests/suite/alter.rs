@@ -49,6 +49,7 @@ async fn a_partition_that_is_behind_has_the_same_rows_after_snapshots_and_restar
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn values_of_every_type_convert_alike_from_the_table_the_log_and_a_snapshot() {
     let (old, batch) = all_types();
     let to_text = ColumnChange::SetType { kind: ColumnType::Varchar, conversion: Conversion::Cast };

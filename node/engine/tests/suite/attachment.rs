@@ -31,6 +31,7 @@ fn wide_rows(table: &Table, from: i64) -> RecordBatch {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn memory_for_wide_rows_is_freed_while_writes_and_queries_go_on() {
     let (folder, store) = fresh_small(64);
     let table = wide();

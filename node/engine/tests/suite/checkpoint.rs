@@ -228,6 +228,7 @@ async fn the_space_of_deleted_rows_is_freed_although_queries_overlap() {
 
 /// Regression: checkpoints only waited for a second, so queries that took longer kept the space from being freed.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn the_space_of_deleted_rows_is_freed_although_a_query_does_not_end() {
     let (_folder, store, table) = with_many_rows().await;
     // Nobody reads its result.

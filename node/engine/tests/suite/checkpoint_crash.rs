@@ -122,6 +122,7 @@ async fn check(store: &Store, partition: u32, least: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn rows_keys_and_applied_index_agree_after_a_kill_during_a_checkpoint_under_load() {
     let folder = tempfile::tempdir().unwrap();
     let mut at = vec![0; PARTITIONS as usize];

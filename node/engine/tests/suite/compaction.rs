@@ -105,6 +105,7 @@ async fn values_of_every_type_are_sorted_and_stay_the_same() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn rows_that_are_appended_and_deleted_while_others_move_count_once() {
     const ROWS: i64 = 2_000;
     let (_folder, store) = fresh_with(|options| options.compaction = Compaction::Eager);
@@ -321,6 +322,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 16, ..ProptestConfig::default() })]
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
     fn rows_and_outcomes_are_those_of_the_log(steps in prop::collection::vec((0..PARTITIONS, step()), 30..40)) {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(check_steps(steps));
     }

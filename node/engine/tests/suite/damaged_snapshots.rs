@@ -19,6 +19,7 @@ fn change_manifest(folder: &Path, change: impl FnOnce(&mut [u8])) {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_damaged_snapshot_is_refused_and_changes_nothing() {
     let to = tempfile::tempdir().unwrap();
     let (_from, one, _) = source().await;

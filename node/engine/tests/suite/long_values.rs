@@ -119,6 +119,7 @@ async fn what_an_older_release_could_not_read_is_written_only_from_its_level_on(
 
 /// DuckDB keeps an added column in memory uncompressed, for all rows at once.
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_large_table_gets_a_column_in_little_memory() {
     let (folder, store) = fresh_small(64);
     let mut table = events();

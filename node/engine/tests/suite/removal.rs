@@ -69,6 +69,7 @@ async fn other_partitions_keep_their_rows_and_a_table_is_dropped_with_its_last_p
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_removed_partition_can_come_back_from_a_snapshot_or_from_its_first_entry() {
     let (folder, store, _) = source().await;
     let handle = store.partition(ONE);

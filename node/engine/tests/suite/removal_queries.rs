@@ -61,6 +61,7 @@ async fn ask(store: &Store, named: Option<Vec<PartitionId>>) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn queries_beside_removals_and_installs_see_all_of_a_partition_or_nothing() {
     let (_folder, store) = fresh();
     let stop = Arc::new(AtomicBool::new(false));
@@ -168,6 +169,7 @@ async fn only_the_removal_of_a_tables_last_partition_waits_for_older_queries() {
 /// Regression: deleting the rows blocked everything else, and clients of other partitions were told that the store was
 /// busy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn other_partitions_are_written_while_a_partitions_rows_are_deleted() {
     let (_folder, store) = fresh();
     apply(&store, 2, 1, set_schema(&events())).await;

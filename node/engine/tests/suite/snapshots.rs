@@ -16,6 +16,7 @@ fn named(id: u32, name: &str) -> Table {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_partition_moves_completely_and_continues_the_same_way() {
     let to = tempfile::tempdir().unwrap();
     let (_from, one, table) = source().await;
@@ -211,6 +212,7 @@ async fn an_export_during_writes_has_exactly_the_rows_up_to_its_last_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_cancelled_export_leaves_no_files_and_lets_the_next_one_run() {
     let (folder, store) = fresh();
     apply(&store, 1, 1, set_schema(&events())).await;

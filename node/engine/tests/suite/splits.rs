@@ -18,6 +18,7 @@ async fn keys(store: &Store, partition: PartitionId) -> Vec<i64> {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn replicas_have_the_same_halves_however_far_they_were_prepared() {
     let ((folder, prepared, _), (_folder, unprepared, _)) = (source().await, source().await);
     prepared.prepare_split(SPLIT).await.unwrap();
@@ -45,6 +46,7 @@ async fn replicas_have_the_same_halves_however_far_they_were_prepared() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_install_and_a_removal_take_divided_rows_too() {
     let (_folder, store, _) = source().await;
     let (before, exported) = (state(&store, 1).await, store.export(ONE).await.unwrap());

@@ -15,6 +15,7 @@ async fn stored_rows(store: &Store) -> i64 {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_copy_takes_no_files_and_goes_on_after_both_sides_have_restarted() {
     let ((sender, from), (receiver, to)) = (fresh(), fresh());
     fill(&from, 1, 25, 0).await;
@@ -73,6 +74,7 @@ async fn an_entry_or_a_removal_ends_a_stream_and_deletes_its_rows() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_split_that_is_prepared_before_or_during_a_stream_loses_no_row() {
     let (split, (_from, from, _)) = (Split { number: 1, parent: ONE, child: PartitionId(4), bit: 0 }, source().await);
     for is_before in [true, false] {

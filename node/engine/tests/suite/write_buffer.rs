@@ -38,6 +38,7 @@ async fn until(is_done: impl AsyncFn() -> bool) {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_load_is_written_once_in_sorted_row_groups_of_one_partition() {
     const ENTRIES: i64 = 6;
     const ROWS: i64 = 50_000;
@@ -152,6 +153,7 @@ async fn values_of_every_type_are_the_same_in_the_buffer_and_in_the_file() {
 
 /// DuckDB would compare the texts in which intervals are passed to it.
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_condition_on_a_list_compares_its_values() {
     let (all, batch) = all_types();
     let place = all.columns.iter().position(|column| column.kind == ColumnType::Interval).unwrap();
@@ -301,6 +303,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 16, ..ProptestConfig::default() })]
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
     fn rows_and_outcomes_are_those_of_a_store_without_it(steps in prop::collection::vec((1..3_u32, step()), 40..50)) {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(check_steps(steps));
     }

@@ -77,6 +77,7 @@ fn a_missing_field_is_an_error() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn an_unknown_field_of_any_object_is_kept_and_checked() {
     let (catalog, forbidden) = (catalog(), crate::node::function("getenv", Vec::new()));
     let mut places = 0;

@@ -102,6 +102,7 @@ async fn large_and_volatile_answers_are_not_cached() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn rows_that_are_too_long_for_one_frame_come_in_several() {
     const ROWS: i64 = 80;
     let cluster = Workers::start(1, 1).await;
@@ -125,6 +126,7 @@ async fn rows_that_are_too_long_for_one_frame_come_in_several() {
 
 /// Queries that arrive while an equal one runs wait for its answer, which may have been read too early for them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn equal_queries_during_writes_see_all_earlier_acknowledged_rows() {
     const ROWS: i64 = 100;
     let cluster = Workers::start(3, 1).await;

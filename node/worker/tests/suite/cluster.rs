@@ -283,6 +283,7 @@ async fn a_dropped_table_is_not_taken_for_an_empty_one() {
 
 /// A definition takes more bytes in the messages to watchers than in a log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_large_catalog_reaches_watchers_and_oversized_tables_are_refused() {
     let cluster = Workers::start(1, 1).await;
     cluster.create_table("t").await;

@@ -163,6 +163,7 @@ fn holders(meta: &Meta, partition: u32) -> Vec<StoreId> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn two_of_five_stores_recover_all_partitions_that_either_has() {
     const PARTITIONS: u32 = 5;
     let mut cluster = Workers::start(5, PARTITIONS).await;
@@ -284,6 +285,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn volumes_restored_from_different_times_recover_from_the_newest_copies() {
     let mut cluster = Workers::start(3, PARTITIONS).await;
     let table = cluster.create_table("t").await;

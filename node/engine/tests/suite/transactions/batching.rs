@@ -156,6 +156,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 16, rng_seed: RngSeed::Fixed(1), max_shrink_iters: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
     fn results_do_not_depend_on_how_entries_share_transactions(steps in prop::collection::vec((0..3_u64, 0..3_i64, step()), 40..80)) {
         tokio::runtime::Runtime::new().unwrap().block_on(run_steps(steps));
     }

@@ -188,6 +188,7 @@ fn combinations_of_joins_conditions_and_aggregates_match_duckdb() {
 
 /// There are too many customers to give them to every store. They are joined with the aggregated orders.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn colocated_tables_are_aggregated_before_others_are_joined() {
     let bytes = [(1, 40 << 20), (2, 50 << 20), (3, 90 << 20), (4, 3_000)].map(|(id, bytes)| (TableId(id), bytes));
     let cluster = Cluster::of(catalog(), &bytes.into());

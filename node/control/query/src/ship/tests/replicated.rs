@@ -29,6 +29,7 @@ fn cluster(everywhere: bool) -> Cluster {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn replicated_tables_are_joined_on_the_stores() {
     for everywhere in [true, false] {
         let cluster = cluster(everywhere);
