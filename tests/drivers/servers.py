@@ -172,7 +172,7 @@ def minio(folder):
 class Cluster(Database):
     """Three workers and two gateways. Statements go to the gateway that `server` names."""
 
-    def __init__(self, stack, folder, flags, port=BASE_PORT):
+    def __init__(self, stack, folder, flags, port=BASE_PORT, bootstrap=()):
         (folder / "secret").write_text(SECRET + SECRET)
         secret, self.port = f"--cluster-token-file={folder}/secret", port
         stores = ",".join(f"127.0.0.1:{port + number}" for number in range(2, 5))
@@ -183,7 +183,7 @@ class Cluster(Database):
             return stack.enter_context(Daemon(folder, port, command, **keys))
 
         self.workers = [start("worker", own, f"--data={own}") for own in range(port + 2, port + 5)]
-        call(RAFTDUCK, "bootstrap", "--stores", stores, "--cluster-uuid", uuid4(), secret)
+        call(RAFTDUCK, "bootstrap", "--stores", stores, "--cluster-uuid", uuid4(), secret, *bootstrap)
         self.gateways = []
         for own in port, port + 1:
             listeners = f"--postgres-listen=127.0.0.1:{own + 5}", f"--flight-listen=127.0.0.1:{own + 7}"

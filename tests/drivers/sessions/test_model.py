@@ -1,0 +1,26 @@
+"""The short form of the model test. `explore.py` runs more seeds, and replays and shrinks a printed script."""
+
+import pytest
+from campaign import Campaign
+from testbed import fast_postgres
+
+
+@pytest.fixture(scope="module")
+def postgres(tmp_path_factory):
+    with fast_postgres(tmp_path_factory.mktemp("postgres")) as server:
+        yield server
+
+
+@pytest.fixture
+def campaign(testbed, postgres):
+    return Campaign(testbed, postgres, jobs=6, shrink_seconds=0)
+
+
+def test_interleavings_equal_postgresql(campaign):
+    campaign.interleavings(range(1, 61), seconds=25)
+    assert not campaign.failed
+
+
+def test_timelines_equal_their_models(campaign):
+    campaign.timelines(range(1, 5), episodes=1)
+    assert not campaign.failed
