@@ -82,7 +82,11 @@ impl Planner<'_> {
         for mut op in ops {
             op.objects().iter().for_each(|on| self.work.asked.call.objects.add(&on.name()));
             op.roles_mut().iter().for_each(|role| self.work.asked.call.objects.add(role));
-            self.ops.push(op.into());
+            let op = CatalogOp::from(op);
+            // Writers must not go by the old policies while the transaction changes rows for the new ones.
+            let locked = op.redefined_table().filter(|_| self.work.asked.call.transaction.is_some());
+            self.ops.extend(locked.map(|table| CatalogOp::Lock { table }));
+            self.ops.push(op);
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 impl Gateway {
     /// Never returns.
-    pub fn keep_audit_log<'a>(self) -> BoxFuture<'a, ()> {
+    pub fn keep_audit_log(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let queue = &self.control.audit;
             loop {

@@ -37,6 +37,7 @@ mod legacy;
 mod locks;
 mod logging;
 mod portable;
+mod prepared;
 mod queries;
 mod queues;
 mod results;
@@ -167,10 +168,10 @@ impl Session {
         let asked = async {
             let mut asked = self.request(statement, params, &options)?;
             asked.call.objects = logged.objects.clone();
-            if !statement.locks.tables.is_empty() {
-                Box::pin(self.lock_relations(&statement.locks, &options)).await?;
+            if statement.locks.tables.is_empty() {
+                return self.join(asked).await;
             }
-            self.join(asked).await
+            Box::pin(self.lock_and_join(asked, &statement.locks, &options)).await
         };
         let asked = match asked.await {
             Ok(asked) => asked,

@@ -1,5 +1,7 @@
 //! Passes a statement to the crate that runs its kind, with a catalog that is new enough for it.
 
+use std::borrow::Cow;
+
 use futures::future::BoxFuture;
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
@@ -13,7 +15,7 @@ use raftduck_query::{
 };
 use raftduck_request::caller::Role;
 use raftduck_request::meter::Stage;
-use raftduck_sql::head::CatalogStatement;
+use raftduck_sql::head::{CatalogStatement, CopyStatement};
 use raftduck_sql::{Insert, ParsedStatement};
 use raftduck_wire::http::Consistency;
 use raftduck_write::computed::next_values::select_next_values;
@@ -76,7 +78,10 @@ async fn run_with_current_catalog(work: Execution<'_>) -> Result<StatementOutcom
         | ParsedStatement::AlterTable(_)
             if !work.depends_on_names() && control.actor.is_none() =>
         {
-            return attempt(work).await;
+            return catalog::with_current_catalog(control, asked.deadline, true, StatementError::staleness, || {
+                attempt(work)
+            })
+            .await;
         }
         // A gateway that knows of no cluster has no catalog, not an old one.
         ParsedStatement::Select { .. } | ParsedStatement::ShowTables { .. } | ParsedStatement::Describe { .. }
@@ -120,8 +125,23 @@ async fn run_with_current_catalog(work: Execution<'_>) -> Result<StatementOutcom
     .await
 }
 
-/// Runs the statement with the catalog that this gateway has.
+/// Waits for the statement's table, and then runs it with the catalog that this gateway has.
 async fn attempt(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
+    let asked = match &*work.asked.head {
+        // These write nothing, or to tables that they make in several steps.
+        ParsedStatement::Select { .. }
+        | ParsedStatement::ShowTables { .. }
+        | ParsedStatement::Describe { .. }
+        | ParsedStatement::Copy(CopyStatement::To { .. })
+        | ParsedStatement::CreateTableAs(_)
+        | ParsedStatement::CreateMaterializedView(_)
+        | ParsedStatement::Refresh { .. } => Cow::Borrowed(work.asked),
+        _ => work.begin_attempt().await?,
+    };
+    dispatch(Execution { asked: &asked, ..work }).await
+}
+
+async fn dispatch(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
     let Execution { control, asked, .. } = work;
     asked.call.meter.enter(Stage::Parse);
     // Writes have deadlines of their own, and their errors say what was written. Queries just end at the deadline.

@@ -12,6 +12,7 @@ use raftduck_cluster::route::Chunk;
 use raftduck_formats::{Body, IngestError, MESSAGE_BYTES, MemoryReserver, ReserveError};
 use raftduck_legacy::WritePath;
 use raftduck_model::access::{Privileges, RowTest, Securable};
+use raftduck_model::meta::Meta;
 use raftduck_model::{BodyDigest, Column, OnConflict, Table};
 use raftduck_query::{Execution, StatementRequest};
 use raftduck_request::caller::{Caller, Reservation, Role};
@@ -33,7 +34,7 @@ mod sender;
 
 use load::Load;
 use raftduck_cluster::control::Control;
-use raftduck_cluster::transaction::Transaction;
+use raftduck_cluster::transaction::{Claim, Transaction, begin_attempt};
 pub use sender::SENDER_TABLES;
 use uuid::Uuid;
 
@@ -80,7 +81,7 @@ impl Upload<'_> {
             let written = async {
                 let within = self.transaction(options).await?;
                 let control = &self.session.acting().within(within.clone());
-                let write = || self.write_with(within.as_ref(), options, || self.target(control, name, options));
+                let write = || self.write_with(within.as_ref(), name, options, || self.target(control, name, options));
                 self.evolving(within.as_ref(), name, options, write).await
             };
             let answer = self.logged(name, written).await?;
@@ -111,7 +112,7 @@ impl Upload<'_> {
                     None => Target::New { name: name.to_owned(), columns: columns.to_vec(), key: Some(0) },
                 })
             };
-            self.logged(name, self.write(OnConflict::Fail, target)).await
+            self.logged(name, self.write(name, OnConflict::Fail, target)).await
         })
     }
 
@@ -126,17 +127,18 @@ impl Upload<'_> {
         written
     }
 
-    async fn write<F>(&self, on_conflict: OnConflict, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
+    async fn write<F>(&self, name: &str, on_conflict: OnConflict, target: impl Fn() -> F) -> Result<RowsAnswer, Problem>
     where
         F: Future<Output = Result<Target, Problem>>,
     {
-        self.write_with(None, &Options { on_conflict, ..Options::default() }, target).await
+        self.write_with(None, name, &Options { on_conflict, ..Options::default() }, target).await
     }
 
-    /// Writes the rows to `target`, which is asked again if this gateway's catalog turns out to be outdated.
+    /// Writes the rows to `target`, the table of this name, which is asked again if this gateway's catalog turns out to be outdated.
     async fn write_with<F>(
         &self,
         within: Option<&Arc<Transaction>>,
+        name: &str,
         options: &Options,
         target: impl Fn() -> F,
     ) -> Result<RowsAnswer, Problem>
@@ -146,12 +148,15 @@ impl Upload<'_> {
         let Self { session, digest, key, deadline, .. } = *self;
         let Options { on_conflict, load_id, .. } = *options;
         session.require(Role::Write)?;
-        let (notes, control) = (
-            Mutex::default(),
-            &if options.create { session.acting() } else { session.gateway().control.outside() }
-                .within(within.cloned()),
-        );
+        let (notes, mut control) = (Mutex::default(), session.waiting(None).within(within.cloned()));
+        control.actor.take_if(|_| !options.create);
+        let (control, transaction) = (&control, within.map(Arc::as_ref));
+        let path = WritePath::of(control);
         let write = || async {
+            // A wait would show that a hidden table exists.
+            let is_shown = |table: &&Table| session.bearer().check_name(&table.qualified_name()).is_ok();
+            let find = |meta: &Meta| Some((meta.table_by_path(name).filter(is_shown)?.id, Claim::Shared));
+            begin_attempt(control, transaction, &find, deadline).await?;
             let write = Write {
                 target: target().await?,
                 key,
@@ -173,7 +178,10 @@ impl Upload<'_> {
                 && within.is_none()
                 && Truncation::is_supported(control)
             {
-                return Box::pin(Load { upload: self, table, on_conflict, id, notes: &notes }.write(key)).await;
+                return Box::pin(
+                    Load { upload: self, control, path, table, on_conflict, id, notes: &notes }.write(key),
+                )
+                .await;
             }
             let read = |mut splitter: Splitter| {
                 // A retry completes the request.
@@ -181,7 +189,7 @@ impl Upload<'_> {
                 self.parse_and_split(control, splitter, &notes).boxed()
             };
             let statements = &session.gateway().statements;
-            Ok(WritePath::of(control).write_rows(control, statements, write, on_conflict.into(), &read).await?.0)
+            Ok(path.write_rows(control, statements, write, on_conflict.into(), &read).await?.0)
         };
         let answer = catalog::with_current_catalog(control, deadline, false, staleness, write).await?;
         Ok(RowsAnswer { notes: notes.into_inner(), ..answer })

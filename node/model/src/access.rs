@@ -69,7 +69,7 @@ impl Access {
     }
 
     /// Each with its table and its name.
-    pub(crate) fn policies(&self) -> impl Iterator<Item = (&Securable, &String, &Policy)> {
+    pub fn policies(&self) -> impl Iterator<Item = (&Securable, &String, &Policy)> {
         self.acls.iter().flat_map(|(on, acl)| acl.policies.iter().map(move |(name, policy)| (on, name, policy)))
     }
 

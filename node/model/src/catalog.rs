@@ -11,6 +11,7 @@ use crate::table::{Table, is_default};
 
 mod alter;
 mod apply;
+mod lineage;
 mod lookup;
 mod materialization;
 mod materialized;

@@ -74,6 +74,14 @@ pub enum Feature {
     Resize,
     /// Stores stage the rows of a snapshot in their tables while it arrives.
     StreamedSnapshots,
+    /// [`crate::meta::TableDates`].
+    TableDates,
+    /// [`crate::Table::lineage`].
+    Lineage,
+    /// [`crate::ledger::LedgerOp::Release`].
+    ReleaseTables,
+    /// [`crate::ledger::LedgerOp::Abort`].
+    AbortRecords,
 }
 
 impl Feature {
@@ -106,6 +114,7 @@ impl Feature {
             | Self::AccessControl
             | Self::Resize
             | Self::StreamedSnapshots => 9,
+            Self::TableDates | Self::Lineage | Self::ReleaseTables | Self::AbortRecords => 10,
         }
     }
 

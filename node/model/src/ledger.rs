@@ -106,6 +106,17 @@ pub enum LedgerOp {
     Forget {
         txns: Vec<TxnId>,
     },
+    /// Like a forced [`Self::Abandon`] of a transaction that has a record, without an effect on others. From level 10 on.
+    Abort {
+        txn: TxnId,
+    },
+
+    /// All of a transaction's writes to these tables are undone, so whoever locks them need not wait for it. It goes
+    /// where [`Self::Undo`] does. From level 10 on.
+    Release {
+        writer: Writer,
+        tables: Vec<TableId>,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

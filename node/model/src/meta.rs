@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -18,6 +19,7 @@ use crate::table::{Column, Table};
 mod apply;
 mod catalog;
 mod change;
+mod dates;
 mod drafts;
 mod excerpt;
 mod growth;
@@ -29,6 +31,7 @@ mod standing;
 mod stored;
 mod stores;
 
+pub use dates::TableDates;
 pub use drafts::{Draft, DraftAction};
 pub use growth::{Growth, PartitionTarget, SplitRecord};
 pub use initial_placement::InitialPlacement;
@@ -79,6 +82,7 @@ pub struct Meta {
     pub growth: Growth,
     pub catalog: Catalog,
     pub drafts: Vec<Draft>,
+    pub table_dates: Arc<TableDates>,
     /// The latest requests that changed `catalog`.
     pub requests: Requests,
     pub next_replica: ReplicaId,
@@ -309,6 +313,9 @@ pub enum MetaCommand {
         /// A version of the catalog from before the request was first sent.
         since: u64,
         change: Box<MetaCommand>,
+        /// Its time, for [`TableDates`]. From level 10 on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        at: Option<Stamp>,
     },
 }
 

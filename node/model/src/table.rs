@@ -57,6 +57,18 @@ pub struct Table {
     pub renames: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub time_travel: Option<TimeTravel>,
+    /// Only for the stored result of a materialized view.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub lineage: Lineage,
+}
+
+/// The tables from which a stored result has rows, and which its view's query no longer names.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Lineage {
+    /// By their present names, since a restore changes ids.
+    pub sources: Vec<QualifiedName>,
+    /// Whether one of them was dropped together with its policies.
+    pub has_lost_policies: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -315,6 +315,7 @@ fn a_change_that_is_done_once_has_this_json() {
         request: Uuid::from_u128(request),
         since,
         change: Box::new(change),
+        at: None,
     };
     let create =
         MetaCommand::CreateTable { name: table.name, columns: table.columns, key: Some(0), if_not_exists: false };

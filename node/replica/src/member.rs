@@ -39,6 +39,7 @@ use crate::rows::RowStore;
 use crate::shared_run::SharedRun;
 use crate::space::{SpaceNow, accepts};
 use crate::speculation::Speculation;
+use crate::transactions::queues::WaitQueues;
 use crate::transactions::signals::Settler;
 
 #[derive(Clone)]
@@ -125,6 +126,7 @@ pub struct Member {
     pub(crate) budgets: Budgets,
     pub(crate) flow_control: FlowControl,
     pub(crate) settler: Settler,
+    pub(crate) wait_queues: WaitQueues,
     pub(crate) split_report: Mutex<SplitReport>,
     pub(crate) cluster_clock: ClusterClock,
     pub(crate) key_growth: KeyGrowth,
@@ -194,6 +196,7 @@ impl Member {
             budgets: Budgets::of_store(config.max_unapplied_bytes),
             flow_control: FlowControl::default(),
             settler: Settler::default(),
+            wait_queues: WaitQueues::default(),
             split_report: Mutex::default(),
             cluster_clock: ClusterClock::default(),
             key_growth: KeyGrowth::default(),

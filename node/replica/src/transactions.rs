@@ -2,6 +2,7 @@
 //! the intents of the partitions that it leads.
 
 mod leaders;
+pub(crate) mod queues;
 pub(crate) mod settle;
 pub(crate) mod signals;
 pub(crate) mod snapshot;

@@ -42,7 +42,7 @@ pub use catalog::{CatalogStatement, Commented, Existing};
 pub use compound::WithWrites;
 pub use constraint::{ClauseKind, ConstraintClause};
 pub use definition::{ColumnDefinition, Like, TableDefinition};
-pub use locking::{TableLocks, take_locking_clauses};
+pub use locking::{TableLocks, take_locking_clauses, with_row_ids};
 pub use sequence::{Identity, SequenceOptions};
 
 /// The maximum number of words, numbers, strings and symbols in one SQL statement. DuckDB's parser needs up to 10 µs

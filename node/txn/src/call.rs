@@ -5,6 +5,7 @@ use raftduck_model::{BodyDigest, KeyDigest, LogIndex, Stamp, TableId};
 use serde::{Deserialize, Serialize};
 
 use crate::ledger::{HomeRecord, Intent, Status, Verdict};
+use crate::queue::Ticket;
 
 /// Each may be repeated.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -27,6 +28,10 @@ pub enum Call {
     Await(TxnId),
     /// What was committed under an idempotency key.
     Key(KeyDigest),
+    /// Enters the partition's [`crate::WaitQueue`] or stays in it, and waits a short time for the turn.
+    Enqueue(Ticket),
+    /// Gives up all places of this [`Ticket::waiter`].
+    Dequeue(u64),
 }
 
 /// The answers to the calls, in their order.
@@ -43,6 +48,9 @@ pub enum Reply {
     /// Whether it has.
     Awaited(bool),
     Key(Option<Committed>),
+    /// The transaction that comes first, if it is another.
+    Enqueued(Option<TxnId>),
+    Dequeued,
 }
 
 /// A request that has taken effect under an idempotency key.

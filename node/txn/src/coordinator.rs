@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftduck_model::ledger::{Commit, KeyedRequest, LedgerOp, Owner, TxnId, Writer};
-use raftduck_model::{PartitionId, Partitioning, Stamp};
+use raftduck_model::{PartitionId, Partitioning, Stamp, TableId};
 
 use crate::call::Call;
 
@@ -88,6 +88,12 @@ impl Coordinator {
         calls
     }
 
+    /// The calls that follow those of [`Self::roll_back_to`], for the tables whose first write came after the savepoint.
+    pub fn release(&self, savepoint: Savepoint, tables: Vec<TableId>) -> Vec<(PartitionId, Call)> {
+        let writer = Writer { epoch: self.writer.epoch.saturating_sub(1), ..self.writer };
+        self.to_partitions_since(savepoint.sent, LedgerOp::Release { writer, tables })
+    }
+
     /// These calls only save time: partitions also undo a transaction that is no longer renewed. They must not be made
     /// while a commit may be on its way.
     pub fn roll_back(&self) -> Vec<(PartitionId, Call)> {
@@ -95,8 +101,11 @@ impl Coordinator {
     }
 
     fn undo(&self, sent: u64, after: Option<Stamp>) -> Vec<(PartitionId, Call)> {
-        let call =
-            Call::Propose { op: LedgerOp::Undo { writer: self.writer, after, begun: Stamp::MAX }, after: self.last };
+        self.to_partitions_since(sent, LedgerOp::Undo { writer: self.writer, after, begun: Stamp::MAX })
+    }
+
+    fn to_partitions_since(&self, sent: u64, op: LedgerOp) -> Vec<(PartitionId, Call)> {
+        let call = Call::Propose { op, after: self.last };
         let written = self.partitions.iter().filter(|(_, last)| **last > sent);
         written.map(|(partition, _)| (*partition, call.clone())).collect()
     }

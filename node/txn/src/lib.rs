@@ -12,6 +12,7 @@
 mod call;
 mod coordinator;
 mod ledger;
+mod queue;
 mod stamper;
 mod time_travel;
 mod visibility;
@@ -21,6 +22,7 @@ pub use coordinator::{Coordinator, Savepoint};
 pub use ledger::{
     ABANDONED_AFTER, Effect, HomeRecord, Intent, Ledger, MAX_COMMITS, Status, TableHistory, Update, Verdict,
 };
+pub use queue::{Claim, Resource, Ticket, WaitQueue};
 pub use stamper::{Promise, Stamper};
 pub use time_travel::{CommittedSpan, TableSnapshot};
 pub use visibility::{Span, Visibility};

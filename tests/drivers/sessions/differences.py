@@ -8,13 +8,12 @@ class Allowed(Enum):
     WHOLE_TABLES = "FOR UPDATE, FOR SHARE and every LOCK mode but ACCESS SHARE lock the whole table"
     STORED_CHANGES = "a transaction holds a table or row only once it has stored a change there"
     ONLINE_DDL = "DDL outside of a transaction waits for lockers, but mostly not for writers"
-    POLICIES = "a change of policies, like one of grants, does not lock the table"
     VICTIM = "the youngest transaction is a deadlock's victim"
     RUNS_AGAIN = "at READ COMMITTED, a statement may run again as a whole after a conflict"
     HELD_ROWS = "which rows a waiting statement holds is unspecified"
     NAMES = "views, and a policy's other tables, are found by name"
     REPLACED = "REPEATABLE READ gives 40001 for a table or column that was replaced since the snapshot"
-    REWRITTEN = "AT a time before the table's creation or rewrite gives 72000"
+    REWRITTEN = "AT a time before the table was replaced or rewritten gives 72000"
     ORDER = "order of arrival holds for each row, table or lock, not between them"
 
 

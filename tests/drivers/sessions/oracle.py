@@ -176,7 +176,8 @@ class Oracle:
                 require(own and len(own.effects) > 1, Undefined.INVALID)
             case "access":
                 is_alone = step.target in own.objects("locked") if own else not self.holders(step, "used")
-                require(is_alone, Allowed.POLICIES)
+                # A GRANT takes no lock, so PostgreSQL may or may not apply it to statements under way.
+                require(is_alone, Undefined.RACE)
             case "query":
                 # Cheaper than to see it wait, and begin again.
                 require(not self.holders(step, "altered"), Allowed.QUERIES)

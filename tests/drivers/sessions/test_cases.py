@@ -60,6 +60,27 @@ CASES = {
         a: COMMIT
         b: -> 1 changed
         b: SELECT * FROM t -> (2, 10)""",
+    "an update that waited leaves its blocker's new row alone": f"""{TABLE}
+        a: BEGIN; UPDATE t SET v = 11 WHERE id = 1; INSERT INTO t VALUES (3, 30)
+        b: UPDATE t SET v = v + 1 -> waits
+        a: COMMIT
+        b: -> 2 changed""",
+    "a new policy locks its table": f"""{TABLE}
+        a: BEGIN; {POLICY("t")}
+        g: DELETE FROM t RETURNING * -> waits
+        a: COMMIT
+        g: -> (1, 10)""",
+    "a table that is replaced by its own copy keeps a concurrent write": f"""{TABLE}
+        a: BEGIN; INSERT INTO t VALUES (3, 30)
+        b: CREATE OR REPLACE TABLE t AS SELECT id FROM t -> waits
+        a: COMMIT
+        b:
+        b: SELECT * FROM t -> (1), (2), (3)""",
+    "FOR UPDATE of a row beside one that changed since the snapshot": f"""{TABLE}
+        a: {SNAPSHOT}; SELECT * FROM t
+        b: UPDATE t SET v = 21 WHERE id = 2
+        a: SELECT x.v FROM t x ORDER BY id LIMIT 1 FOR UPDATE -> (10)
+        a: SELECT id FROM t WHERE t.id = 2 FOR UPDATE -> 40001""",
     "a shorter history that is rolled back deletes none": f"""{TABLE}; ALTER TABLE t SET (history = '7 days')
         mark:
         a: DELETE FROM t

@@ -57,7 +57,7 @@ const GATEWAYS: u64 = 3;
 const MAX_READ_ATTEMPTS: usize = 5;
 /// The number of parts of a large request, all for one partition.
 const PARTS_PER_LARGE_REQUEST: usize = 4;
-/// A cluster that begins at the previous level is raised within this time, unless the faults end first.
+/// A cluster that begins at an earlier level is raised within this time, unless the faults end first.
 const MAX_UPGRADE_TIME: Duration = Duration::from_secs(10);
 
 /// All clients. They run on one host.
@@ -428,10 +428,12 @@ impl Clients {
         if from < LEVEL {
             sleep(self.random.up_to(MAX_UPGRADE_TIME)).await;
         }
-        let raise = MetaCommand::RaiseLevel { to: LEVEL, at: None };
-        while !self.is_finishing() && self.gateway().command(&raise).await.is_err() {
-            sleep(PAUSE).await;
-        }
+for to in from..=LEVEL {
+let raise = MetaCommand::RaiseLevel { to, at: None };
+while !self.is_finishing() && self.gateway().command(&raise).await.is_err() {
+sleep(PAUSE).await;
+}
+}
         let change = TableChange::SetOptions([("history".to_owned(), Some("2 seconds".to_owned()))].into());
         let ops = vec![CatalogOp::AlterTable { table: table.qualified_name(), change }];
         if !self.is_finishing()
@@ -454,7 +456,7 @@ impl Clients {
     /// Changes the catalog once, even if the command arrives several times.
     async fn change_catalog(&self, change: MetaCommand) -> anyhow::Result<MetaReply> {
         let (gateway, request) = (self.gateway(), Uuid::from_u128(self.number().into()));
-        let command = MetaCommand::ChangeOnce { request, since: gateway.catalog_version(), change: Box::new(change) };
+        let command = MetaCommand::ChangeOnce { request, since: gateway.catalog_version(), change: Box::new(change), at: None };
         Ok(gateway.command(&command).await?)
     }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, anyhow};
 use raftduck_model::meta::{LEVEL, Meta, PartitionState, Replica};
 use raftduck_model::placement::{StoreObservations, plan};
-use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId};
+use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId, Feature};
 use raftduck_replica::{Member, RowStore};
 use raftduck_txn::HomeRecord;
 use tempfile::TempDir;
@@ -35,7 +35,7 @@ const FAULT_PERIOD: Duration = Duration::from_secs(8);
 /// In some runs they last until transactions have been given up, and commits forgotten.
 const LONG_FAULT_PERIOD: Duration = Duration::from_secs(20);
 const LONG_PERCENT: u32 = 20;
-/// The share of the runs that begin at the previous level.
+/// The share of the runs that begin at the last level without transactions.
 const UPGRADE_PERCENT: u32 = 20;
 /// The time limit for ending all transactions, once their gateways are silent.
 const ABANDON_TIMEOUT: Duration = Duration::from_secs(15);
@@ -85,7 +85,7 @@ fn simulate(Settings { seed, bug }: Settings, folder: &TempDir) -> anyhow::Resul
     let machines: Vec<Arc<Machine>> = machines.collect::<Result<_, _>>()?;
     let stores: Vec<(StoreId, String)> = machines.iter().map(|machine| (machine.store, machine.address())).collect();
     let random = Random::new(seed, 3);
-    let level = LEVEL - u32::from(random.percent(UPGRADE_PERCENT));
+    let level = if random.percent(UPGRADE_PERCENT) { Feature::Transactions.level() - 1 } else { LEVEL };
     let fault_period = if random.percent(LONG_PERCENT) { LONG_FAULT_PERIOD } else { FAULT_PERIOD };
     let membership = process::membership(&stores, INITIAL_STORES, level);
     let mut sim = turmoil::Builder::new()

@@ -115,6 +115,13 @@ const DECLARED: [&str; 2] = [
     "INSERT INTO app.members VALUES ('b', 30, '[2]')",
 ];
 
+/// From [`Feature::Lineage`] on, after the last checkpoint.
+const SWAP: &str = "
+    CREATE TABLE app.notes (owner VARCHAR) WITH (history = '100 years'); INSERT INTO app.notes VALUES ('ada');
+    CREATE MATERIALIZED VIEW app.kept WITH (refresh = 'manual') AS FROM app.notes;
+    CREATE ROLE guest; GRANT USAGE ON SCHEMA app TO guest; GRANT SELECT ON app.kept TO guest;
+    ALTER TABLE app.notes ENABLE ROW LEVEL SECURITY; ALTER TABLE app.notes RENAME TO old_notes;
+    CREATE TABLE app.notes (owner VARCHAR) WITH (history = '100 years')";
 /// Queries whose results must equal those of the build that wrote the volume.
 const QUERIES: [&str; 4] = [
     "SELECT * FROM every ORDER BY k",
@@ -209,6 +216,12 @@ async fn check_volume(name: &str, level: u32) {
     let client = cluster.retrying_client().unwrap();
     assert_eq!(cluster.status().await.unwrap().level, level, "the fixture is of another level");
     let expected: Value = serde_json::from_slice(&std::fs::read(fixture(name).join("answers.json")).unwrap()).unwrap();
+    if Feature::Lineage.is_at(level) {
+        assert_eq!(rows(&client, "FROM app.kept").await.unwrap(), json!([["ada"]]));
+        assert_eq!(rows(&client, "SET ROLE guest; FROM app.kept").await.unwrap(), json!([]));
+        let error = rows(&client, "FROM app.notes AT (TIMESTAMP => '2026-01-01')").await.unwrap_err();
+        assert!(format!("{error:#}").contains("replaced"), "{error:#}");
+    }
     if Feature::KeyValues.is_at(level) {
         assert_eq!(client.value("before/checkpoint").await.unwrap().unwrap().0, "1");
         assert_eq!(client.value("after").await.unwrap().unwrap().0, "2");
@@ -305,8 +318,13 @@ async fn a_volume_of_this_level_is_written() {
     for (session, sql) in sessions.iter().zip(LATE_STEPS) {
         session.batch_execute(sql).await.unwrap();
     }
+    // A release of a table and the record of a killed transaction, both only in the log.
+    let released = "BEGIN; SAVEPOINT s; DELETE FROM app.users; ROLLBACK TO s; LOCK TABLE app.typed";
+    sessions[0].batch_execute(released).await.unwrap();
+    let id: String = sessions[0].query_one("SHOW TRANSACTION", &[]).await.unwrap().get(0);
+    sessions[1].batch_execute(&format!("KILL TRANSACTION '{id}'")).await.unwrap();
     insert(&client, "second", ROWS).await;
-    for change in CHANGES.into_iter().chain(OBJECT_CHANGES).chain([LATE_VISIT, DECLARED[1]]) {
+    for change in CHANGES.into_iter().chain(OBJECT_CHANGES).chain([LATE_VISIT, DECLARED[1]]).chain(SWAP.split(';')) {
         let _: Value = client.statement(&SqlRequest::new(change), None).await.unwrap();
     }
     client.put("after", "2", KeyIs::Absent).await.unwrap();

@@ -31,6 +31,7 @@ use crate::running::RunningQueries;
 use crate::scratch::ScratchPool;
 use crate::table_locks::TableLocks;
 use crate::view::{self, ClusterView, Stores, ViewTask};
+use crate::waiter::{WaitOptions, Waiter};
 
 /// A handle of one gateway, which may belong to a transaction. It then sees and changes the catalog within that.
 #[derive(Clone)]
@@ -39,6 +40,8 @@ pub struct Control {
     transaction: Option<Arc<dyn Scope>>,
     /// The role with whose rights it changes the catalog. None for the cluster's own.
     pub actor: Option<Arc<Rights>>,
+    /// That of the statement to which it belongs.
+    waiter: Option<Arc<Waiter>>,
 }
 
 impl Deref for Control {
@@ -51,7 +54,7 @@ impl Deref for Control {
 
 impl From<Shared> for Control {
     fn from(shared: Shared) -> Self {
-        Self { shared: Arc::new(shared), transaction: None, actor: None }
+        Self { shared: Arc::new(shared), transaction: None, actor: None, waiter: None }
     }
 }
 
@@ -133,6 +136,21 @@ impl Control {
     /// A handle that belongs to no transaction.
     pub fn outside(&self) -> Self {
         Self { transaction: None, ..self.clone() }
+    }
+
+    /// A handle for one statement or request. That keeps its places in the queues until the last copy is dropped.
+    pub fn for_statement(self, options: WaitOptions) -> Self {
+        Self { waiter: Some(Arc::new(Waiter::new(options))), ..self }
+    }
+
+    /// A handle outside of any transaction, which belongs to this statement or to none.
+    pub(crate) fn with_waiter(&self, waiter: Option<Arc<Waiter>>) -> Self {
+        Self { waiter, ..self.outside() }
+    }
+
+    /// Outside of a statement, each wait has one of its own.
+    pub fn waiter(&self) -> Arc<Waiter> {
+        self.waiter.clone().unwrap_or_else(|| Arc::new(Waiter::new(WaitOptions::default())))
     }
 
     pub(crate) fn scope(&self) -> Option<&dyn Scope> {

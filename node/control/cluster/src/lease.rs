@@ -19,8 +19,10 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(4);
 /// applied. Under a full load, waiting for that would make the next one too late.
 const RENEWAL_TIME: Duration = Duration::from_secs(5);
 
-pub struct Lease<'a> {
-    control: &'a Control,
+pub struct Lease {
+    control: Control,
+    /// How long it outlasts a renewal.
+    time: Duration,
     partition: PartitionId,
     key: Bytes,
     owner: Bytes,
@@ -28,9 +30,19 @@ pub struct Lease<'a> {
     renewed: Mutex<Instant>,
 }
 
-impl<'a> Lease<'a> {
-    pub fn new(control: &'a Control, partition: PartitionId, key: Bytes) -> Self {
-        Self { control, partition, key, owner: Uuid::new_v4().to_string().into(), renewed: Instant::now().into() }
+impl Lease {
+    pub fn new(control: &Control, partition: PartitionId, key: Bytes) -> Self {
+        let (control, owner) = (control.with_waiter(None), Uuid::new_v4().to_string().into());
+        Self { control, time: LEASE_TIME, partition, key, owner, renewed: Instant::now().into() }
+    }
+
+    pub fn lasting(self, time: Duration) -> Self {
+        Self { time, ..self }
+    }
+
+    /// The changes that end a lease, whoever holds it.
+    pub fn revocation(key: Bytes) -> Vec<Change> {
+        [Expiry::mark(&key), key].map(|key| Change { key, value: None }).into()
     }
 
     /// Returns false if it has a holder.
@@ -75,8 +87,7 @@ impl<'a> Lease<'a> {
 
     /// If this fails, the lease expires.
     pub async fn release(&self) {
-        let deletions = [Expiry::mark(&self.key), self.key.clone()].map(|key| Change { key, value: None });
-        let _ = timeout(RENEWAL_TIME, self.change(deletions.into())).await;
+        let _ = timeout(RENEWAL_TIME, self.change(Self::revocation(self.key.clone()))).await;
     }
 
     /// Changes keys of the lease's partition. Returns false, and changes nothing, if the lease was lost.
@@ -84,9 +95,10 @@ impl<'a> Lease<'a> {
         self.transact(Expected::Value(self.owner.clone()), changes, self.control.deadline()).await
     }
 
-    fn renewal(&self) -> Vec<Change> {
+    /// The changes that take or renew it.
+    pub fn renewal(&self) -> Vec<Change> {
         *self.renewed.lock() = Instant::now();
-        let expiry = Expiry { key: self.key.clone(), after: LEASE_TIME };
+        let expiry = Expiry { key: self.key.clone(), after: self.time };
         vec![Change { key: self.key.clone(), value: Some(self.owner.clone()) }, expiry.change()]
     }
 

@@ -1,7 +1,8 @@
 //! A gateway's view of the cluster, and its calls to the stores that are no queries.
 //!
 //! `view` follows the stores and the meta group. `route` sends rows to the leaders of their partitions, alone or in
-//! a `transaction`. `catalog`, `keys` and `lease` read and change what their names say.
+//! a `transaction`, and `wait` is how these wait for each other. `catalog`, `keys` and `lease` read and change what
+//! their names say.
 
 pub mod archive_status;
 pub mod audit;
@@ -9,6 +10,7 @@ pub mod catalog;
 pub mod control;
 mod figures;
 mod insert_queue;
+mod keeper;
 pub mod keys;
 pub mod lease;
 pub mod metrics;
@@ -22,4 +24,6 @@ pub mod table_locks;
 pub mod testkit;
 pub mod transaction;
 pub mod view;
+mod wait;
+pub mod waiter;
 pub mod write_error;

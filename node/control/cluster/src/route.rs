@@ -13,6 +13,7 @@ use tokio::time::Instant;
 pub(crate) mod append;
 mod barrier;
 mod call;
+mod claim;
 mod crowded;
 mod ledger;
 mod mode;

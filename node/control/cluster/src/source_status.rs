@@ -118,16 +118,16 @@ impl Board {
     }
 }
 
-pub fn gateway_lease(control: &Control) -> Lease<'_> {
+pub fn gateway_lease(control: &Control) -> Lease {
     Lease::new(control, PARTITION, key(GATEWAY, &rand::random::<u64>()))
 }
 
-pub fn task_lease<'a>(control: &'a Control, task: &TaskId) -> Lease<'a> {
+pub fn task_lease(control: &Control, task: &TaskId) -> Lease {
     Lease::new(control, PARTITION, key(LEASE, task))
 }
 
 /// Stores or deletes a status. Returns whether that is known to have worked.
-pub async fn publish(lease: &Lease<'_>, task: &TaskId, status: Option<&TaskStatus>) -> bool {
+pub async fn publish(lease: &Lease, task: &TaskId, status: Option<&TaskStatus>) -> bool {
     let value = status.map(|status| serde_json::json!(status).to_string().into());
     lease.change(vec![Change { key: key(STATUS, task), value }]).await.unwrap_or(false)
 }

@@ -1,4 +1,4 @@
-//! Locks tables for the UPDATE and DELETE statements of this gateway.
+//! Locks tables for the UPDATE and DELETE statements of this gateway, below level 9.
 //!
 //! Some statements look at several rows to decide about one, for example "delete the hundred oldest". They are correct
 //! only if nobody else changes the table meanwhile. So on this gateway, other changes wait for them. Statements that

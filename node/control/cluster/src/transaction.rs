@@ -3,9 +3,9 @@
 mod detached;
 mod draft;
 mod group;
-mod keeper;
 mod lock;
 mod outcome;
+mod waits;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,20 +17,22 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_model::ledger::{KeyedRequest, Owner, TxnId};
 use raftduck_model::meta::Meta;
-use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Partitioning, Stamp, TableId};
-use raftduck_txn::{Coordinator, Reply, Verdict};
+use raftduck_model::{BodyDigest, Feature, KeyDigest, PartitionId, Partitioning, Stamp, TableId};
+pub use raftduck_txn::Claim;
+use raftduck_txn::{Coordinator, Verdict};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
 use self::draft::Draft;
 pub use self::group::Insert;
-use self::keeper::{Keeper, State};
-pub use self::lock::{Claim, LockRequest};
+pub use self::lock::LockRequest;
 pub use self::outcome::{OpenTransaction, Outcome, end, list, outcome};
-pub use self::write::{Conflict, PartOutcome, wait_for_writers};
+pub use self::waits::{begin_attempt, wait_for_table, wait_for_writers};
+pub use self::write::{Conflict, PartOutcome};
 use crate::catalog;
 use crate::control::Control;
 pub use crate::insert_queue::{GroupOutcome, Turn};
+use crate::keeper::{Keeper, Party, State, new_id, verdict};
 use crate::route::Failure;
 use crate::write_error::WriteError;
 
@@ -62,6 +64,10 @@ pub struct Transaction {
     /// The tables to which it has written since its last rollback. It goes on there under any name, since a transaction
     /// that swaps them waits for it.
     bound: Mutex<BTreeSet<TableId>>,
+    /// The tables for which it may have intents, each with the point before its first write there.
+    tables: Mutex<BTreeMap<TableId, raftduck_txn::Savepoint>>,
+    /// Where its current statement has begun.
+    statement_start: Mutex<Savepoint>,
     /// Whether its home may have a record of it.
     has_record: Arc<AtomicBool>,
     /// The size of its parts that can block others: those that delete rows or have primary keys.
@@ -71,6 +77,10 @@ pub struct Transaction {
     registered: OnceCell<TxnId>,
     /// The named locks that it may hold, each with what it is known to hold.
     locks: Mutex<BTreeMap<String, Option<Claim>>>,
+    /// What it has added to these, in order.
+    lock_history: Mutex<Vec<(String, Claim)>>,
+    /// Whether it has waited in a queue, where others may be behind it.
+    has_queued: AtomicBool,
     /// The request for which it was resumed.
     request: Option<String>,
 }
@@ -81,6 +91,8 @@ pub struct Savepoint {
     pub rows: raftduck_txn::Savepoint,
     /// The first step of its draft after this point.
     step: u32,
+    /// The length of its history of named locks.
+    locks: usize,
 }
 
 /// What a commit is remembered by. Of all transactions with the same `key`, at most one commits.
@@ -110,7 +122,7 @@ impl Transaction {
     /// Nothing is sent before its first write. `home` has to be that of its commit's key.
     pub fn new(control: &Control, caller: Option<u64>, home: Option<PartitionId>) -> Self {
         Self {
-            control: control.outside(),
+            control: control.with_waiter(None),
             owner: Owner { gateway: control.name.clone(), caller, is_detached: false },
             timeline: control.router.timeline(),
             home,
@@ -121,11 +133,15 @@ impl Transaction {
             undoing: Default::default(),
             snapshot: OnceCell::new(),
             bound: Mutex::default(),
+            tables: Mutex::default(),
+            statement_start: Mutex::default(),
             has_record: Arc::default(),
             contended_bytes: AtomicUsize::new(0),
             draft: Mutex::default(),
             registered: OnceCell::new(),
             locks: Mutex::default(),
+            lock_history: Mutex::default(),
+            has_queued: AtomicBool::default(),
             request: None,
         }
     }
@@ -140,6 +156,11 @@ impl Transaction {
     /// None while it has not written.
     pub fn id(&self) -> Option<TxnId> {
         Some(self.coordinator.get()?.lock().id())
+    }
+
+    /// None while it has no id.
+    pub fn party(&self) -> Option<Party> {
+        Some(Party { id: self.id()?, state: self.state.clone() })
     }
 
     fn coordinator(&self, first: PartitionId) -> &Arc<Mutex<Coordinator>> {
@@ -212,7 +233,8 @@ impl Transaction {
 
     pub fn savepoint(&self) -> Savepoint {
         let rows = self.coordinator.get().map(|coordinator| coordinator.lock().savepoint()).unwrap_or_default();
-        Savepoint { rows, step: self.draft.lock().savepoint() }
+        let locks = self.lock_history.lock().len();
+        Savepoint { rows, step: self.draft.lock().savepoint(), locks }
     }
 
     /// Notes that the writes after a savepoint are void. [`Self::undo_failed`] removes them.
@@ -239,6 +261,7 @@ impl Transaction {
                 .across_splits(deadline, |map| self.undo_rows(coordinator, savepoint, map, deadline))
                 .await?;
             Box::pin(self.roll_back_draft(savepoint.step, deadline)).await?;
+            Box::pin(self.roll_back_locks(savepoint.locks, deadline)).await?;
             self.failed_since.lock().take_if(|since| *since == savepoint);
             Ok(())
         })
@@ -267,7 +290,21 @@ impl Transaction {
             }
             calls = left;
         }
+        let unused = self.tables_since(savepoint);
+        if !unused.is_empty() && self.control.view().meta.has(Feature::ReleaseTables) {
+            let calls = coordinator.lock().release(savepoint.rows, unused.clone());
+            for verdict in self.control.router.by(map).call_ledgers(calls, verdict, deadline).await {
+                verdict.map_err(|error| WriteError::Unwritten(error.nothing_written()))?;
+            }
+            self.tables.lock().retain(|table, _| !unused.contains(table));
+            self.draft.lock().written.retain(|table| !unused.contains(table));
+        }
         Ok(())
+    }
+
+    /// The tables to which it has only written after a savepoint.
+    fn tables_since(&self, savepoint: Savepoint) -> Vec<TableId> {
+        self.tables.lock().iter().filter(|(_, before)| **before >= savepoint.rows).map(|(table, _)| *table).collect()
     }
 
     pub fn roll_back_to(&self, savepoint: Savepoint, deadline: Instant) -> BoxFuture<'_, Result<(), WriteError>> {
@@ -343,7 +380,8 @@ impl Transaction {
     }
 
     fn settle_early(&self, home: PartitionId, commit: Stamp) {
-        if self.contended_bytes.load(Ordering::Relaxed) >= SETTLE_EARLY_BYTES {
+        if self.contended_bytes.load(Ordering::Relaxed) >= SETTLE_EARLY_BYTES || self.has_queued.load(Ordering::Relaxed)
+        {
             let (router, calls) = (self.control.router.clone(), self.coordinator(home).lock().settle(commit));
             tokio::spawn(async move { drop(router.call_ledgers(calls, verdict, Instant::now() + COMMIT_TIME).await) });
         }
@@ -365,15 +403,4 @@ impl Drop for Transaction {
             runtime.spawn(release);
         }
     }
-}
-
-fn verdict(reply: Reply) -> Option<Verdict> {
-    if let Reply::Verdict(verdict) = reply { Some(verdict) } else { None }
-}
-
-/// The number begins with the time in milliseconds, which wraps after 50 days. It only decides who gives way.
-/// Its lowest bit is `is_named`.
-fn new_id(home: PartitionId, is_named: bool) -> TxnId {
-    let millis = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-    TxnId { home, number: millis << u32::BITS | u64::from(rand::random::<u32>() << 1) | u64::from(is_named) }
 }

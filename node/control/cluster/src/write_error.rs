@@ -51,6 +51,11 @@ pub enum WriteError {
         "the time was up while the statement waited for transaction {holder}, which holds the same rows, tables or locks"
     )]
     Blocked { holder: TxnId },
+    #[error("could not get a lock in time: transaction {holder} holds it, or has come first")]
+    LockTimeout { holder: TxnId },
+    /// Nothing stays of the attempt, and the statement has to be planned again.
+    #[error("the table was changed while the statement waited for it")]
+    Outdated,
     #[error("the transaction was rolled back: it was ended, or its gateway lost touch with the workers")]
     Aborted,
     /// All rows of a request are written, or none.

@@ -1,8 +1,11 @@
 //! ON CONFLICT DO UPDATE, by entries that each partition recognises in a retry.
 
+use std::time::Duration;
+
 use arrow::array::RecordBatch;
 use raftduck_cluster::route::split::{cut, partitions_of, row_sizes, slices};
 use raftduck_cluster::route::{Order, Part, Spread};
+use raftduck_cluster::table_locks::Access;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::hash::key_digest;
 use raftduck_model::{KeyDigest, PartitionId};
@@ -11,7 +14,10 @@ use raftduck_write::dml::on_conflict::lookup::LOOKUP_BYTES;
 use raftduck_write::dml::on_conflict::{Resolved, Resolver};
 use raftduck_write::dml::replace::{replacement, take};
 use raftduck_write::dml::returning::Returning;
-use raftduck_write::dml::turn::take_turn;
+use tokio::time::timeout;
+
+/// After a conflict, a statement waits so long for this gateway's others, so that none loses every time.
+const TURN_TIME: Duration = Duration::from_secs(2);
 
 /// The new rows for one log entry, which are the same at each attempt.
 struct Group {
@@ -56,7 +62,7 @@ async fn write_groups(
     while !groups.is_empty() {
         let wanted = groups.iter().flat_map(|group| &group.rows).copied().collect();
         let resolved = resolver.resolve(work, rows, wanted);
-        let Resolved { values, writes } = asked.unless_cancelled(resolved).await??;
+        let Resolved { values, writes, .. } = asked.unless_cancelled(resolved).await??;
         groups.retain(|group| group.rows.iter().any(|row| writes.contains_key(row)));
         let part = |group: &Group| {
             let writes = || group.rows.iter().filter_map(|row| writes.get(row));
@@ -78,7 +84,8 @@ async fn write_groups(
             returning.add(&take(&values, done)?).await;
         }
         if !groups.is_empty() && turn.is_none() {
-            turn = take_turn(work, &resolver.table).await;
+            let lock = work.control.table_locks.take(resolver.table.id, Access::Exclusive);
+            turn = timeout(TURN_TIME.min(asked.time_left() / 2), lock).await.ok();
         }
     }
     Ok(())

@@ -6,6 +6,7 @@ use arrow::array::RecordBatch;
 use futures::future::BoxFuture;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::route::WriteMode;
+use raftduck_cluster::transaction::Transaction;
 use raftduck_cluster::view::ClusterView;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::{BodyDigest, Feature, LogIndex, PartitionId, Table};
@@ -134,10 +135,12 @@ impl WritePath {
         view: &'a ClusterView,
         table: &'a Table,
         condition: &'a str,
+        within: Option<&'a Arc<Transaction>>,
     ) -> BoxFuture<'a, Result<u64, StatementError>> {
         Box::pin(async move {
             let sql = format!("DELETE FROM target WHERE {condition}");
-            let asked = StatementRequest { head: Arc::new(classify(&sql)?), sql, ..work.asked.derived() };
+            let mut asked = StatementRequest { head: Arc::new(classify(&sql)?), sql, ..work.asked.derived() };
+            asked.call.transaction = within.cloned();
             let ParsedStatement::Change(head) = &*asked.head else { return Ok(0) };
             let (work, view) = (Execution { asked: &asked, ..work }, with_named_tables(view, &asked.sql));
             let table = Arc::new(table.clone());

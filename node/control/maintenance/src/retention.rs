@@ -10,12 +10,15 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
+use raftduck_cluster::transaction::{Claim, begin_attempt};
+use raftduck_cluster::waiter::WaitOptions;
 use raftduck_legacy::WritePath;
 use raftduck_model::TableId;
 use raftduck_model::catalog::Expired;
 use raftduck_model::table_options::Retention;
 use raftduck_query::{Execution, StatementRequest, Statements};
 use raftduck_request::caller::Bodies;
+use raftduck_request::problem::Code;
 use raftduck_request::problem::Problem;
 use raftduck_sql::materialized::expired;
 use tokio::time::{Instant, sleep};
@@ -26,6 +29,10 @@ use crate::views::expire_with_history;
 const SEARCHES: u32 = 16;
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(600);
+/// A table with locks is left for later after this time, so that the others need not wait.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
+/// The longest time until it is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Never returns.
 pub fn enforce_retention<'a>(
@@ -45,13 +52,18 @@ pub fn enforce_retention<'a>(
                 if *next > Instant::now() || !control.view().reaches_all_leaders() {
                     continue;
                 }
+                let mut interval = (age / SEARCHES).min(MAX_INTERVAL);
                 match Box::pin(expire(control, statements, bodies, table)).await {
                     Ok(rows) => tracing::debug!(%table, rows, "expired rows were deleted"),
+                    Err(problem) if matches!(problem.code(), Code::Conflict | Code::Deadlock | Code::TableDropped) => {
+                        tracing::debug!(%table, error = problem.body().detail, "expired rows are in use");
+                        interval = interval.min(RETRY_INTERVAL);
+                    }
                     Err(problem) => {
                         tracing::warn!(%table, error = problem.body().detail, "expired rows are left for later")
                     }
                 }
-                *next = Instant::now() + (age / SEARCHES).min(MAX_INTERVAL).mul_f64(rand::random_range(0.5..1.0));
+                *next = Instant::now() + interval.mul_f64(rand::random_range(0.5..1.0));
             }
         }
     })
@@ -60,8 +72,11 @@ pub fn enforce_retention<'a>(
 /// Deletes by the newest catalog and the table's id, since the retention may have become longer, and another table may
 /// take the name.
 async fn expire(control: &Control, statements: &Statements, bodies: &Bodies, id: TableId) -> Result<u64, Problem> {
-    let now = Timestamp::now();
-    let view = catalog::newest_view(control, control.deadline()).await?;
+    let control =
+        &control.outside().for_statement(WaitOptions { lock_timeout: Some(LOCK_TIMEOUT), ..Default::default() });
+    catalog::newest_view(control, control.deadline()).await?;
+    begin_attempt(control, None, &|_| Some((id, Claim::Shared)), control.deadline()).await?;
+    let (now, view) = (Timestamp::now(), control.view());
     let Some(table) = view.meta.tables.get(&id) else { return Ok(0) };
     let Some(Retention { column, age }) = table.retention() else { return Ok(0) };
     let has_history = view.meta.materialized_views().any(|view| view.keeps_history_of(table));
@@ -78,6 +93,6 @@ async fn expire(control: &Control, statements: &Statements, bodies: &Bodies, id:
     Ok(if has_history {
         expire_with_history(work, &view.meta, table, rows).await?
     } else {
-        WritePath::of(work.control).delete_where(work, &view, table, &expired(&rows)).await?
+        WritePath::of(work.control).delete_where(work, &view, table, &expired(&rows), None).await?
     })
 }

@@ -118,7 +118,9 @@ impl StatementError {
     /// Whether the error may only mean that this gateway's catalog is out of date.
     pub fn staleness(&self) -> CatalogStaleness {
         match self {
-            Self::CatalogChanged(_) => CatalogStaleness::Certain,
+            Self::CatalogChanged(_) | Self::Write(WriteError::Outdated) | Self::Change(ChangeError::Outdated) => {
+                CatalogStaleness::Certain
+            }
             Self::Write(WriteError::Unwritten(error) | WriteError::Append { error, .. })
                 if error.is_of_a_dropped_table() || error.is_outdated() && !error.may_have_rows() =>
             {

@@ -210,7 +210,11 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         caller: asked.call.caller.number().unwrap_or_default(),
         deliver: query.delivery.cloned(),
         snapshot: if let Snapshot::At(stamp) = asked.snapshot { Some(stamp.0) } else { None },
-        txn: asked.call.transaction.as_ref().and_then(|transaction| transaction.id()).map(Into::into),
+        txn: match asked.snapshot {
+            Snapshot::Of(other) => Some(other.into()),
+            _ => asked.call.transaction.as_ref().and_then(|transaction| transaction.id()).map(Into::into),
+        },
+        uncommitted: asked.snapshot == Snapshot::Uncommitted,
         speculative: asked.snapshot == Snapshot::Speculative,
         profile: is_explained,
         ..QueryRequest::default()

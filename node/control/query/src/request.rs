@@ -13,6 +13,7 @@ use raftduck_duckdb::{ProcessError, cast_sql, in_time_zone};
 use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::catalog::{DatabaseName, Target};
 use raftduck_model::hash::BodyHasher;
+use raftduck_model::ledger::TxnId;
 use raftduck_model::{BodyDigest, ColumnType, Stamp, StoreId, Table, limits};
 use raftduck_request::answer::ResultError;
 use raftduck_request::caller::{Bearer, Caller, Reservation, TokenLimits};
@@ -124,6 +125,10 @@ pub enum Snapshot {
     At(Stamp),
     /// Every row that may exist once the open transactions have ended.
     Speculative,
+    /// As if all open transactions had committed.
+    Uncommitted,
+    /// What another transaction sees.
+    Of(TxnId),
 }
 
 /// A statement to run: its options and its [`RequestContext`], checked and with defaults filled in.

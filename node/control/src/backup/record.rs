@@ -10,13 +10,13 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use raftduck_cluster::control::Control;
 use raftduck_cluster::keys::KeyReader;
+use raftduck_cluster::lease::Lease;
 use raftduck_maintenance::archive::RESTORING;
-use raftduck_model::kv::{Change, Compare, Expected, Expiry, Transaction};
+use raftduck_model::kv::{Change, Compare, Expected, Transaction};
 use raftduck_model::{KeyDigest, LogIndex, PartitionId};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{Consistency, OperationInfo, OperationKind, OperationRequest, OperationState};
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 use super::retry::retry;
 
@@ -144,14 +144,14 @@ impl Record {
     }
 
     fn release(&self) -> Vec<Change> {
-        vec![deletion(Expiry::mark(&self.key(LEASES))), deletion(self.key(LEASES))]
+        Lease::revocation(self.key(LEASES))
     }
 }
 
 /// An operation that this gateway runs.
 pub(super) struct Claim {
     record: Mutex<Record>,
-    owner: Bytes,
+    lease: Lease,
     /// Keeps an older state from being written after a newer one.
     saving: tokio::sync::Mutex<()>,
 }
@@ -163,8 +163,8 @@ impl Claim {
         let expected = record.revision.map_or(Expected::Absent, Expected::Revision);
         let mut compare = vec![Compare { key: record.key(RECORDS), expected }];
         let restoring = (record.holds_cluster() && record.revision.is_none()).then(|| Bytes::from_static(RESTORING));
-        let claim =
-            Self { record: record.into(), owner: Uuid::new_v4().to_string().into(), saving: Default::default() };
+        let lease = Lease::new(control, PARTITION, record.key(LEASES)).lasting(LEASE_TIME);
+        let claim = Self { record: record.into(), lease, saving: Default::default() };
         let mut changes = claim.renewal()?;
         if let Some(key) = restoring {
             compare.push(Compare { key: key.clone(), expected: Expected::Absent });
@@ -184,13 +184,13 @@ impl Claim {
     }
 
     /// Stores the progress and renews the lease. Fails if that is lost.
-    pub(super) async fn save(&self, control: &Control) -> Result<(), Problem> {
+    pub(super) async fn save(&self) -> Result<(), Problem> {
         let _turn = self.saving.lock().await;
-        self.write_held(control, self.renewal()?).await
+        self.write_held(self.renewal()?).await
     }
 
     /// Stores the outcome and gives up the lease. Without an outcome, the operation is left as interrupted.
-    pub(super) async fn finish(self, control: &Control, outcome: Option<Result<(), Problem>>) -> Result<(), Problem> {
+    pub(super) async fn finish(self, outcome: Option<Result<(), Problem>>) -> Result<(), Problem> {
         let mut record = self.record();
         let mut changes = record.release();
         match outcome {
@@ -202,19 +202,16 @@ impl Claim {
             None => {}
         }
         changes.push(record.put()?);
-        self.write_held(control, changes).await
+        self.write_held(changes).await
     }
 
     fn renewal(&self) -> Result<Vec<Change>, Problem> {
-        let record = self.record.lock();
-        let lease = Change { key: record.key(LEASES), value: Some(self.owner.clone()) };
-        Ok(vec![record.put()?, lease, Expiry { key: record.key(LEASES), after: LEASE_TIME }.change()])
+        Ok([vec![self.record.lock().put()?], self.lease.renewal()].concat())
     }
 
-    async fn write_held(&self, control: &Control, changes: Vec<Change>) -> Result<(), Problem> {
-        let lease = Compare { key: self.record.lock().key(LEASES), expected: Expected::Value(self.owner.clone()) };
-        let is_held = retry(|| write(control, vec![lease.clone()], changes.clone())).await?;
-        if is_held {
+    async fn write_held(&self, changes: Vec<Change>) -> Result<(), Problem> {
+        let change = || async { self.lease.change(changes.clone()).await.map_err(|error| Problem::from(&error)) };
+        if retry(change).await? {
             Ok(())
         } else {
             Err(Problem::new(Code::Cancelled, "the operation was cancelled, or its lease expired"))

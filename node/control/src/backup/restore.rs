@@ -79,7 +79,7 @@ pub(super) async fn run(gateway: &Gateway, claim: &Claim, backup: &Backup, manif
         notes.extend(Box::pin(restore.load_keys()).await?);
     }
     // From here on, no attempt may stage the tables again.
-    claim.save(control).await?;
+    claim.save().await?;
     retry(|| publish(control, &plan, record.holds_cluster())).await?;
     retry(|| discard(control, &record)).await?;
     claim.update(|record| record.info.notes = notes);

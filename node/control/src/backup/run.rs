@@ -34,7 +34,7 @@ pub(super) fn to_end(gateway: Gateway, claim: Claim) -> BoxFuture<'static, ()> {
                     let done = (progress.rows.load(Relaxed), progress.bytes.load(Relaxed));
                     claim.update(|record| (record.info.rows, record.info.bytes) = done);
                 }
-                if let Err(lost) = claim.save(&gateway.control).await {
+                if let Err(lost) = claim.save().await {
                     break lost;
                 }
             }
@@ -49,7 +49,7 @@ pub(super) fn to_end(gateway: Gateway, claim: Claim) -> BoxFuture<'static, ()> {
             Some(Err(error)) => warn!(id, %error, "the operation failed"),
             None => info!(id, "the operation is interrupted"),
         }
-        if let Err(error) = claim.finish(&gateway.control, outcome).await {
+        if let Err(error) = claim.finish(outcome).await {
             warn!(id, %error, "the end of an operation was not recorded");
         }
     })

@@ -41,9 +41,11 @@ impl Session {
         asked: &StatementRequest,
         runs: &[Vec<Param>],
     ) -> Result<BatchOutcome, Problem> {
-        let work = Execution { control: &self.control(), statements: &self.gateway().statements, asked };
+        let work = Execution { control: &self.waiting(Some(asked)), statements: &self.gateway().statements, asked };
         work.check_temporary_schema().await?;
         newest_view(work.control, asked.deadline).await?;
+        self.store_for_policies().await?;
+        let work = Execution { asked: &*work.begin_attempt().await?, ..work };
         let (Some(transaction), Some(batch)) = (&asked.call.transaction, Batch::plan(work)) else {
             return Ok(BatchOutcome::Unsuited);
         };
@@ -63,7 +65,7 @@ impl Session {
             return Ok(BatchOutcome::Done(vec![1; runs.len()]));
         }
         self.store_held(None, false).await?;
-        let start = transaction.savepoint();
+        let start = transaction.begin_statement();
         let outcome = match batch.run(&runs).await.map_err(StatementError::into) {
             Ok(Some(counts)) => {
                 logged.end(Ok(Some(counts.iter().sum())));

@@ -112,6 +112,7 @@ impl Session {
                 let ended = self.0.state.lock().rolled_back.clone();
                 if let Some(ended) = ended {
                     super::locks::release(&ended).await;
+                    self.finish_rollback().await;
                 }
             }
             SessionStatement::RollbackTo(_) => {

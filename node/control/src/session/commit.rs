@@ -6,6 +6,7 @@ use std::time::Duration;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use raftduck_cluster::control::Control;
 use raftduck_cluster::transaction::{self, Commit, CommitKey, Outcome, Transaction};
+use raftduck_cluster::waiter::WaitOptions;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_legacy::WritePath;
 use raftduck_maintenance::views;
@@ -33,6 +34,21 @@ impl Session {
     /// The gateway as the open transaction sees it.
     pub(super) fn control(&self) -> Control {
         self.acting().within(self.in_transaction(|open| open.started.clone()).flatten())
+    }
+
+    /// The same for one statement or request that may have to wait for others.
+    pub(crate) fn waiting(&self, asked: Option<&StatementRequest>) -> Control {
+        let own = self.in_transaction(|open| open.started.as_ref()?.party()).flatten();
+        let parties = own.into_iter().chain(self.advisory_party()).collect();
+        let cancelled = asked.map_or_else(|| self.0.cancelled.lock().clone(), |asked| asked.call.cancelled.clone());
+        let lock_timeout =
+            asked.map_or_else(|| self.0.state.lock().settings(), |it| it.call.settings.clone()).lock_timeout();
+        self.control().for_statement(WaitOptions {
+            lock_timeout,
+            cancelled,
+            caller: self.0.bearer.caller.number(),
+            parties,
+        })
     }
 
     /// Waits until the last transaction's changes of the catalog are undone, so that no row is made for a table that is

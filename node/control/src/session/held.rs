@@ -6,13 +6,16 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use raftduck_cluster::control::Control;
 use raftduck_cluster::transaction;
+use raftduck_cluster::transaction::{Claim, begin_attempt, wait_for_table};
 use raftduck_formats::{Body, MESSAGE_BYTES};
 use raftduck_legacy::WritePath;
 use raftduck_model::access::{Privileges, Securable};
-use raftduck_model::catalog::ObjectName;
+use raftduck_model::catalog::{ObjectName, QualifiedName};
 use raftduck_model::hash::body_digest;
-use raftduck_model::{BodyDigest, OnConflict, Table};
+use raftduck_model::meta::Meta;
+use raftduck_model::{BodyDigest, OnConflict, SchemaVersion, Table};
 use raftduck_query::{Execution, Options, Statement, StatementOutcome, StatementRequest};
 use raftduck_request::caller::{Caller, Role};
 use raftduck_request::meter::Meter;
@@ -24,6 +27,7 @@ use raftduck_write::dml::permit::Permit;
 use raftduck_write::held;
 use raftduck_write::rows::{Splitter, Target, Write};
 
+use super::prepared::PreparedRows;
 use super::state::Transaction;
 use super::transaction::{Position, size_of_rows};
 use super::{MemoryReserver, Session, TransactionStatus};
@@ -38,8 +42,12 @@ impl Session {
     pub async fn table(&self, name: &[String]) -> Result<Arc<Table>, Problem> {
         self.require(Role::Write)?;
         self.finish_rollback().await;
-        let (catalog, path) = (current_catalog(&self.control()).await?, self.search_path());
-        let written = ObjectName::from_parts(name);
+        let (control, path, written) = (&self.waiting(None), self.search_path(), ObjectName::from_parts(name));
+        current_catalog(control).await?;
+        let target = |meta: &Meta| Some((meta.find_table(written.as_ref()?, &path)?.id, Claim::Shared));
+        let started = self.in_transaction(|open| open.started.clone()).flatten();
+        begin_attempt(control, started.as_deref(), &target, control.deadline()).await?;
+        let catalog = control.view().meta.clone();
         written.iter().try_for_each(|name| catalog.check_schema_usage(name, &path))?;
         let table =
             written.and_then(|name| catalog.find_table(&name, &path)).filter(|table| !table.schema.is_storage());
@@ -86,7 +94,10 @@ impl Session {
     async fn load(&self, table: Arc<Table>, body: Body, columns: Option<Vec<String>>) -> Result<u64, Problem> {
         self.confirm_rights().await?;
         self.require(Role::Write)?;
-        let (control, asked) = (&self.control(), &self.bare_request(&Options::default())?);
+        self.store_for_policies().await?;
+        let control = &self.waiting(None);
+        wait_for_table(control, self.started().as_deref(), table.id, Claim::Shared, control.deadline()).await?;
+        let asked = &self.bare_request(&Options::default())?;
         let work = Execution { control, statements: &self.gateway().statements, asked };
         let permit = Permit::of_load(work, &table, columns.as_deref(), OnConflict::Fail)?;
         let (rows, room) = self.read_draft(&table, body).await?;
@@ -135,7 +146,7 @@ impl Session {
         statement: &Statement,
         asked: &StatementRequest,
     ) -> Result<StatementOutcome, Problem> {
-        let (control, statements) = (&self.control(), &self.gateway().statements);
+        let (control, statements) = (&self.waiting(Some(asked)), &self.gateway().statements);
         let run = || async {
             let outcome = statement::run(control, statements, asked).await?;
             self.drop_at_commit(asked).await.map(|()| outcome)
@@ -147,6 +158,7 @@ impl Session {
         }
         let (key, is_atomic) = (asked.call().key.as_deref(), asked.call.transaction.is_some());
         if statement.is_plain_insert() {
+            self.store_for_policies().await?;
             let (table, rows) = held::rows_of(control, statements, asked).await?;
             if !is_atomic {
                 Box::pin(self.check_keys(&table, &rows, key.is_some())).await?;
@@ -183,6 +195,19 @@ impl Session {
             self.store_early(asked.call().key.as_deref()).await?;
         }
         Ok(())
+    }
+
+    /// Stores the held rows if a policy may read them.
+    pub(super) async fn store_for_policies(&self) -> Result<(), Problem> {
+        let held = self.in_transaction(|open| open.writes.held_tables()).unwrap_or_default();
+        if held.is_empty() {
+            return Ok(());
+        }
+        let meta = self.control().view().meta.clone();
+        let mut used = meta.access.policies().flat_map(|(_, _, policy)| &policy.uses);
+        let is_held = |name: QualifiedName| meta.table_named(&name).is_some_and(|table| held.contains(&table.id));
+        let is_read = used.any(|(on, _)| on.qualified_name().is_some_and(is_held));
+        if is_read && !self.bearer().rights().bypasses_policies { self.store_early(None).await } else { Ok(()) }
     }
 
     async fn store_early(&self, key: Option<&str>) -> Result<(), Problem> {
@@ -233,12 +258,32 @@ impl Session {
         key: Option<&str>,
         within: Option<Arc<transaction::Transaction>>,
     ) -> Result<(), Problem> {
-        let (gateway, deadline, version) = (self.gateway(), self.gateway().control.deadline(), table.version);
+        let deadline = self.gateway().control.deadline();
         // A retry whose rows have other values, as by `now()`, is refused and not written twice.
         let digest = match key {
             Some(_) => body_digest(&batch::encode(&rows).map_err(|error| Problem::internal(&error))?),
             None => BodyDigest(0),
         };
+        let (rows, within) = (&rows, &within);
+        let write = move |control: Control, table: Arc<Table>| {
+            let (version, target) = (table.version, Target::Table(table));
+            let request = Write { target, key, within: within.clone(), digest, meter: Meter::default(), deadline };
+            async move { self.store_once(&control, version, request, rows, on_conflict).await }.boxed()
+        };
+        let replace = on_conflict == OnConflict::Replace;
+        self.write_prepared(PreparedRows { table: &table, replace, within: within.as_deref(), deadline }, &write).await
+    }
+
+    /// `version` is that of the table for which the rows are.
+    async fn store_once(
+        &self,
+        control: &Control,
+        version: SchemaVersion,
+        request: Write<'_>,
+        rows: &RecordBatch,
+        on_conflict: OnConflict,
+    ) -> Result<(), Problem> {
+        let (gateway, deadline) = (self.gateway(), request.deadline);
         let split = |splitter: Splitter| {
             let rows = rows.clone();
             async move {
@@ -255,8 +300,6 @@ impl Session {
             }
             .boxed()
         };
-        let request = Write { target: Target::Table(table), key, within, digest, meter: Meter::default(), deadline };
-        let control = &self.control();
         WritePath::of(control)
             .write_rows(control, &gateway.statements, request, on_conflict.into(), &split)
             .await

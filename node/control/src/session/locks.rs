@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
-use raftduck_cluster::transaction::{Claim, LockRequest, Transaction};
+use raftduck_cluster::catalog::with_current_catalog;
+use raftduck_cluster::transaction::{Claim, LockRequest, Transaction, wait_for_table, wait_for_writers};
+use raftduck_cluster::waiter::Party;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::Feature;
 use raftduck_model::catalog::{ObjectKind, ObjectName};
-use raftduck_query::{Execution, Options, Params, Statement, StatementRequest};
+use raftduck_query::{Execution, Options, Params, Statement, StatementError, StatementRequest};
+use raftduck_request::caller::Bearer;
 use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::head::TableLocks;
 use raftduck_write::ddl;
-use tokio::time::Instant;
+use raftduck_write::dml::for_update::check_unchanged;
 
 use super::Session;
 
-/// NOWAIT waits so long, since the locks of a transaction outlast its end by a moment.
-const GRACE: Duration = Duration::from_millis(300);
 /// The most advisory locks of a session, and of its transaction.
 const MOST_LOCKS: usize = 1_024;
 
@@ -54,11 +54,6 @@ impl AdvisoryLock {
     }
 }
 
-fn not_available(what: &str, error: WriteError) -> Problem {
-    let WriteError::Blocked { holder } = error else { return error.into() };
-    Problem::new(Code::Conflict, format!("could not lock {what}: transaction {holder} holds it")).with_sqlstate("55P03")
-}
-
 impl Session {
     /// A request that only has the session's rights and timeout.
     pub(crate) fn bare_request(&self, options: &Options) -> Result<StatementRequest, Problem> {
@@ -75,15 +70,28 @@ impl Session {
         self.lock(&locks.tables, locks.nowait, options).await
     }
 
-    /// Takes the locks of FOR UPDATE and its kin.
-    pub(super) async fn lock_relations(&self, locks: &TableLocks, options: &Options) -> Result<(), Problem> {
+    /// Takes the locks of FOR UPDATE and its kin, and then makes the statement a part of the open transaction.
+    pub(super) async fn lock_and_join(
+        &self,
+        mut asked: StatementRequest,
+        locks: &TableLocks,
+        options: &Options,
+    ) -> Result<StatementRequest, Problem> {
         let (meta, path) = (self.catalog().await?, self.search_path());
         // The other names are those of functions and of WITH.
         let exists = |name: &&ObjectName| {
             meta.occupant(ObjectKind::Table, &meta.resolve(ObjectKind::Table, name, &path)).is_some()
         };
         let tables: Vec<_> = locks.tables.iter().filter(exists).cloned().collect();
-        self.lock(&tables, locks.nowait, options).await
+        self.lock(&tables, locks.nowait, options).await?;
+        asked.call.bearer = Bearer::clone(&self.bearer());
+        let (asked, control) = (self.join(asked).await?, &self.control());
+        for table in &tables {
+            let check =
+                || check_unchanged(Execution { control, statements: &self.gateway().statements, asked: &asked }, table);
+            with_current_catalog(control, asked.deadline, true, StatementError::staleness, check).await?;
+        }
+        Ok(asked)
     }
 
     /// Outside of a transaction, it only waits until the tables are free.
@@ -92,21 +100,31 @@ impl Session {
             return Ok(());
         }
         self.require(Role::Write)?;
-        let (asked, meta) = (&self.bare_request(options)?, self.catalog().await?);
-        meta.require(Feature::Transactions)?;
-        let work = Execution { control: &self.control(), statements: &self.gateway().statements, asked };
-        let (started, patience) =
-            (&asked.call.transaction, nowait.then_some(GRACE).or(asked.call.settings.lock_timeout()));
-        if patience.is_some() || started.is_none() {
-            let waiter = started.clone().unwrap_or_else(|| self.new_holder());
-            let until =
-                Instant::now() + patience.map_or(asked.time_left(), |time| time.max(GRACE).min(asked.time_left()));
-            for name in tables {
-                let freed = asked.unless_cancelled(waiter.wait_until_free(work.target(&meta, name)?.id, until)).await?;
-                freed.map_err(|error| not_available(&format!("table {name}"), error))?;
-            }
+        let mut asked = self.bare_request(options)?;
+        self.catalog().await?.require(Feature::Transactions)?;
+        if nowait {
+            Arc::make_mut(&mut asked.call.settings).set("lock_timeout", "1ms")?;
         }
-        if started.is_some() { Ok(ddl::lock(work, tables).await?) } else { Ok(()) }
+        let (control, deadline) = (&self.waiting(Some(&asked)), asked.deadline);
+        let work = Execution { control, statements: &self.gateway().statements, asked: &asked };
+        let attempt = || async {
+            let asked = &*work.begin_attempt().await?;
+            if asked.call.transaction.is_some() {
+                return ddl::lock(Execution { asked, ..work }, tables).await;
+            }
+            for name in tables {
+                let table = work.target(&control.view().meta, name)?.id;
+                wait_for_table(control, None, table, Claim::Exclusive, deadline).await?;
+                wait_for_writers(control, table, deadline).await?;
+            }
+            Ok(())
+        };
+        Ok(with_current_catalog(control, deadline, true, StatementError::staleness, attempt).await?)
+    }
+
+    /// The transaction that holds the session's advisory locks, if it has any.
+    pub(super) fn advisory_party(&self) -> Option<Party> {
+        self.0.locks.lock().as_ref()?.holder.party()
     }
 
     fn new_holder(&self) -> Arc<Transaction> {
@@ -135,13 +153,12 @@ impl Session {
                     format!("a session holds at most {MOST_LOCKS} advisory locks"),
                 ));
             }
-            let timeout = if waits { asked.call.settings.lock_timeout() } else { Some(Duration::ZERO) };
-            let (name, deadline) = (&lock.name(), asked.deadline);
-            let patience = timeout.map_or(deadline, |time| Instant::now() + time.min(asked.timeout));
-            let request = LockRequest { name, claim: lock.claim(), session: Some(self.0.id), patience, deadline };
+            let (name, deadline, control) = (&lock.name(), asked.deadline, self.waiting(Some(&asked)));
+            let statement = waits.then_some(&control);
+            let request = LockRequest { name, claim: lock.claim(), session: Some(self.0.id), statement, deadline };
             match holder.lock(request).await {
                 Err(WriteError::Blocked { .. }) if !waits => return Ok(false),
-                Err(error) if timeout.is_some() => return Err(not_available(name, error)),
+
                 taken => taken?,
             }
             if scope == LockScope::Session {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use futures::future::BoxFuture;
-use futures::stream;
+use futures::{FutureExt, stream};
 use raftduck_cluster::route::split::slices;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_formats::{Body, MemoryReserver};
@@ -19,6 +19,7 @@ use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_write::row_changes::RowChanges;
 
+use super::prepared::PreparedRows;
 use super::{Session, TransactionStatus};
 use crate::statement::take_turn;
 
@@ -75,11 +76,17 @@ impl Session {
             let transaction = asked.call.transaction.as_ref().ok_or(WriteError::Aborted)?;
             session.store_held(None, false).await?;
             let (_turn, start) = (take_turn(work).await?, transaction.savepoint());
-            let applied = changes.apply(work, &table).await;
+            let changes = &changes;
+            let apply = move |control, table| {
+                async move { Ok(changes.clone().apply(Execution { control: &control, ..work }, &table).await?) }.boxed()
+            };
+            let replace = !changes.key.is_empty();
+            let rows = PreparedRows { table: &table, replace, within: Some(transaction), deadline: asked.deadline };
+            let applied = session.write_prepared(rows, &apply).await;
             if applied.is_err() {
                 transaction.roll_back_to(start, asked.deadline).await?;
             }
-            Ok(applied?)
+            applied
         }))
     }
 

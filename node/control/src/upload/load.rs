@@ -25,6 +25,8 @@ const UNKNOWN_RUN: u64 = 1;
 
 pub(super) struct Load<'a> {
     pub upload: &'a Upload<'a>,
+    pub control: &'a Control,
+    pub path: WritePath,
     pub table: &'a Arc<Table>,
     pub on_conflict: OnConflict,
     /// The same for all attempts of one run.
@@ -34,7 +36,7 @@ pub(super) struct Load<'a> {
 
 impl Load<'_> {
     pub(super) async fn write(self, key: &str) -> Result<RowsAnswer, Problem> {
-        let (gateway, control, deadline) = (self.upload.session.gateway(), self.control(), self.upload.deadline);
+        let (gateway, control, deadline) = (self.upload.session.gateway(), self.control, self.upload.deadline);
         let mut asked = StatementRequest::background(&gateway.bodies)?;
         (asked.timeout, asked.deadline) = (deadline.saturating_duration_since(self.upload.meter.arrived()), deadline);
         let stored = StoredRows { control, statements: &gateway.statements, asked: &asked, table: self.table };
@@ -90,19 +92,19 @@ impl Load<'_> {
     /// The key to write under, and whether a request has used it. The client's own is preferred, since gateways of
     /// earlier releases know no other.
     async fn current_key(&self, key: &str, truncation: Option<&Truncation>) -> Result<(String, bool), Problem> {
-        let (control, deadline) = (self.control(), self.upload.deadline);
+        let (control, deadline) = (self.control, self.upload.deadline);
         let Some(truncation) = truncation else {
             return Ok((
                 key.to_owned(),
-                WritePath::of(control).registering_entry(control, self.table, key, deadline).await?.is_some(),
+                self.path.registering_entry(control, self.table, key, deadline).await?.is_some(),
             ));
         };
         let successor = format!("{key}-after-{}", truncation.revision);
         // It outlasts the key that it has replaced.
-        if WritePath::of(control).registering_entry(control, self.table, &successor, deadline).await?.is_some() {
+        if self.path.registering_entry(control, self.table, &successor, deadline).await?.is_some() {
             return Ok((successor, true));
         }
-        Ok(match WritePath::of(control).registering_entry(control, self.table, key, deadline).await? {
+        Ok(match self.path.registering_entry(control, self.table, key, deadline).await? {
             Some((partition, index)) if truncation.follows(partition, index) => (successor, false),
             entry => (key.to_owned(), entry.is_some()),
         })
@@ -113,7 +115,7 @@ impl Load<'_> {
         let Upload { digest, deadline, .. } = *self.upload;
         let (name, own) = (format!("load {:x}", digest.0), self.id.0.max(UNKNOWN_RUN + 1));
         let proposed = if is_used { UNKNOWN_RUN } else { own };
-        remember(self.control(), self.table, key, &name, proposed, deadline).await.unwrap_or(proposed) == own
+        remember(self.control, self.table, key, &name, proposed, deadline).await.unwrap_or(proposed) == own
     }
 
     /// Whether the rows can be written again without a key, since their primary keys keep them from being doubled.
@@ -127,14 +129,10 @@ impl Load<'_> {
         let Upload { digest, deadline, .. } = *self.upload;
         let (target, meter) = (Target::Table(self.table.clone()), self.upload.meter.clone());
         let mode = WriteMode { alone: true, ..self.on_conflict.into() };
-        let read = |splitter| self.upload.parse_and_split(self.control(), splitter, self.notes).boxed();
+        let read = |splitter| self.upload.parse_and_split(self.control, splitter, self.notes).boxed();
         let statements = &self.upload.session.gateway().statements;
         let write = Write { target, key, within: None, digest, meter, deadline };
-        WritePath::of(self.control()).write_rows(self.control(), statements, write, mode, &read).await
-    }
-
-    fn control(&self) -> &Control {
-        &self.upload.session.gateway().control
+        self.path.write_rows(self.control, statements, write, mode, &read).await
     }
 }
 

@@ -75,15 +75,18 @@ impl Session {
 impl Upload<'_> {
     /// Writes to a table from [`Session::sender_table`]. If it has a primary key, later rows replace earlier ones.
     pub fn to_sender_table<'a>(&'a self, table: &'a Table) -> BoxFuture<'a, Result<RowsAnswer, Problem>> {
-        let target = || async { self.current(table).map(Target::Table) };
+        let target = move || async move { self.current(table).map(Target::Table) };
         let on_conflict = if table.primary_key.is_empty() { OnConflict::Fail } else { OnConflict::Replace };
-        Box::pin(self.logged(&table.name, self.write(on_conflict, target)))
+        let path = self.session.gateway().control.view().meta.path_of(&table.qualified_name());
+        Box::pin(async move { self.logged(&table.name, self.write(&path, on_conflict, target)).await })
     }
 
     /// The table as this gateway knows it now.
     fn current(&self, table: &Table) -> Result<Arc<Table>, Problem> {
         let view = self.session.gateway().control.view();
-        let current = view.meta.tables.get(&table.id).ok_or_else(|| Problem::no_such_table(&table.name))?;
+        // After a swap, the rows go to the table that has the name.
+        let current = view.meta.table_named(&table.qualified_name()).or(view.meta.tables.get(&table.id));
+        let current = current.ok_or_else(|| Problem::no_such_table(&table.name))?;
         self.session.bearer().check_name(&current.qualified_name())?;
         Ok(Arc::new(current.clone()))
     }

@@ -224,6 +224,9 @@ async fn column_change(
         }
         AlterAction::DropField { path, if_exists } => cast_to(fields::remove(column, path, *if_exists)?),
         AlterAction::SetType { kind, using } => {
+            if using.is_some() {
+                meta.check_conversion(table, &column.name)?;
+            }
             let value = match using {
                 Some(using) => bind_using(work, meta, table, using).await?,
                 None => name.to_string(),

@@ -175,7 +175,14 @@ impl<'a> Atomic<'a> {
 
     async fn send(&self, mode: WriteMode, parts: Vec<Part>, extent: Extent) -> Result<Vec<PartOutcome>, WriteError> {
         let Request { table, deadline, .. } = self.request;
-        let mode = WriteMode { renames: Some(table.renames), splits: self.spread().map.splits, ..mode };
+        let waiter = self.control.waiter();
+        let mode = WriteMode {
+            renames: Some(table.renames),
+            planned_at: waiter.planned_at().filter(|_| !mode.continues_load),
+            waiter: waiter.id().filter(|_| parts.iter().any(|part| part.may_conflict(table))),
+            splits: self.spread().map.splits,
+            ..mode
+        };
         // The key's home has to remember the entry, and counts only its new rows.
         let suits_key = |part: &Part| self.key_home.is_none_or(|home| part.partition == home && part.gone.is_empty());
         let is_first = self.is_alone() && self.transaction.id().is_none();
@@ -197,12 +204,15 @@ impl<'a> Atomic<'a> {
         if let Some(part) = only
             && let Some(outcome) = self.append_committing(mode, part.clone()).await?
         {
+            if mode.reads_again && outcome == Err(Conflict::Overtaken) {
+                self.transaction.take_turn(self.control, table, part, deadline).await?;
+            }
             return Ok(vec![outcome]);
         }
         if !parts.is_empty() {
             *self.progress.lock() = Progress::Uncommitted;
         }
-        self.transaction.append(table, mode, parts, deadline).await
+        self.transaction.append(self.control, table, mode, parts, deadline).await
     }
 
     /// Like [`Self::append`], but a conflict is an error. Returns the number of new rows.
@@ -212,7 +222,7 @@ impl<'a> Atomic<'a> {
         outcomes.map(|(outcome, rows)| Ok(u64::from(rows.saturating_sub(outcome?.ignored)))).sum()
     }
 
-    /// Writes an entry that commits by itself. None if an open transaction or a split is in its way.
+    /// Writes an entry that commits by itself. None if another transaction or a split is in its way.
     async fn append_committing(&self, mode: WriteMode, part: Part) -> Result<Option<PartOutcome>, WriteError> {
         let (partition, Request { table, deadline, .. }) = (part.partition, &self.request);
         let (name, CommitKey { key, body, .. }) = self.commit_key(partition);
@@ -230,7 +240,7 @@ impl<'a> Atomic<'a> {
             }
             Ok(written) => (Progress::Committed(name), Ok(Some(Ok(written)))),
             Err(Failure::Unknown) => return Err(WriteError::CommitUnknown { key: name }),
-            Err(Failure::Final(PermanentFailure::Blocked(_) | PermanentFailure::Moved)) => {
+            Err(Failure::Final(PermanentFailure::Blocked(_) | PermanentFailure::Queued | PermanentFailure::Moved)) => {
                 (Progress::Uncommitted, Ok(None))
             }
             Err(failure) => match Conflict::of(partition, failure) {

@@ -20,6 +20,7 @@ use uuid::Uuid;
 use crate::definition;
 
 pub mod objects;
+mod policies;
 
 pub fn create(work: Execution<'_>, head: CreateTable) -> BoxFuture<'_, Result<DdlAnswer, StatementError>> {
     Box::pin(async move {

@@ -6,6 +6,8 @@ pub mod change;
 pub mod columns;
 pub mod copy;
 pub mod create_table_as;
+pub(crate) mod deleters;
+pub mod for_update;
 pub mod found;
 pub mod insert;
 pub mod insert_select;
@@ -18,7 +20,6 @@ pub mod returning;
 pub mod spool;
 pub(crate) mod statement;
 mod truncate;
-pub mod turn;
 pub mod upsert;
 mod with_writes;
 

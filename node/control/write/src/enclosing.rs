@@ -52,7 +52,7 @@ impl<'a> Enclosing<'a> {
 
     /// Commits or rolls back a transaction of the statement's own.
     pub(crate) async fn end<T>(self, outcome: Result<T, StatementError>) -> Result<T, StatementError> {
-        let Some((name, key)) = self.key else { return outcome.map_err(StatementError::without_retry) };
+        let Some((name, key)) = self.key else { return outcome };
         if outcome.is_err() {
             self.transaction.roll_back();
             self.transaction.draft_ended(Instant::now() + ROLLBACK_WAIT).await;

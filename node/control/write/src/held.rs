@@ -29,8 +29,11 @@ pub fn rows_of<'a>(
         if needs_newest {
             newest_view(control, asked.deadline).await?;
         }
-        let values = if head.is_plain() { asked } else { &asked.for_part(&head.rows) };
-        let evaluate = || insert::evaluate(Execution { asked: values, ..work }, head);
+        let evaluate = || async {
+            let asked = &*work.begin_attempt().await?;
+            let values = if head.is_plain() { asked } else { &asked.for_part(&head.rows) };
+            insert::evaluate(Execution { asked: values, ..work }, head).await
+        };
         let rows =
             with_current_catalog(control, asked.deadline, needs_newest, StatementError::staleness, evaluate).await;
         let rows = rows.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)).with_offset_in(&asked.sql))?;

@@ -29,6 +29,7 @@ mod fold;
 pub use fold::Step;
 use fold::{Folded, Origin};
 
+#[derive(Clone)]
 pub struct RowChanges {
     /// The positions of the columns that identify a row. If they are the primary key, an insert is an upsert. Otherwise, a
     /// delete takes one of several equal rows.

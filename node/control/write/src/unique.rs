@@ -9,18 +9,19 @@ use std::sync::Arc;
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::concat_batches;
 use raftduck_cluster::control::Control;
+use raftduck_cluster::route::Part;
 use raftduck_cluster::route::split::slices;
-use raftduck_cluster::route::{AppendError, Failure, Part, PermanentFailure};
 use raftduck_cluster::transaction::{Claim, LockRequest, Transaction};
 use raftduck_cluster::view::ClusterView;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::hash::body_digest;
 use raftduck_model::ident::quote;
 use raftduck_model::table::Constraint;
-use raftduck_model::{ColumnId, PartitionId, Table};
+use raftduck_model::{ColumnId, Table};
 use raftduck_query::error::internal;
 use raftduck_query::gather::gather;
 use raftduck_query::names::with_named_tables;
+use raftduck_query::request::Snapshot;
 use raftduck_query::ship::local::local_table;
 use raftduck_query::{Execution, StatementError, StatementRequest, Statements, hidden_columns};
 use raftduck_rows::primary_key::{PrimaryKeys, describe};
@@ -29,6 +30,8 @@ use raftduck_sql::constraints::Printer;
 use tokio::time::Instant;
 
 use crate::dml::blocking::compute;
+use crate::dml::deleters::KeyHolders;
+use crate::dml::found::FoundRows;
 use crate::dml::on_conflict::lookup::{self, LOOKUP_BYTES};
 use crate::dml::replace::take;
 
@@ -61,7 +64,9 @@ impl UniqueKeys<'_> {
         match self.claim(rows).map_err(write_error)? {
             Claim::Values(hashes) if hashes.is_empty() => Ok(()),
             claim => {
-                self.transaction.lock(LockRequest { name, claim, session: None, patience: deadline, deadline }).await
+                self.transaction
+                    .lock(LockRequest { name, claim, session: None, statement: Some(self.control), deadline })
+                    .await
             }
         }
     }
@@ -87,7 +92,7 @@ impl UniqueKeys<'_> {
             for constraint in self.table.constraints.iter().filter(|it| it.is_unique()).collect::<Vec<_>>() {
                 match plain_key(self.table, constraint) {
                     Some(key) => self.check_keys(work, constraint, &key, rows).await?,
-                    None => check_all_rows(work, self.table, constraint).await?,
+                    None => self.check_expressions(work, constraint).await?,
                 }
             }
             Ok(())
@@ -106,13 +111,33 @@ impl UniqueKeys<'_> {
         let mut shape = local_table(key.iter().map(|position| &self.table.columns[*position]));
         shape.primary_key = (0..).map(ColumnId).take(key.len()).collect();
         for keys in slices(&keys, LOOKUP_BYTES) {
-            let found = lookup::stored_keys(work, self.table, key, &keys).await?;
-            if let Some(row) = PrimaryKeys::new(&found).map_err(internal)?.first_repeated() {
-                let (constraint, key) = (constraint.name.clone(), describe(&found, &shape, row));
-                return Err(WriteError::NotUnique { constraint, key }.into());
+            loop {
+                let found = lookup::stored_keys(work, self.table, key, &keys).await?;
+                let Some(row) = PrimaryKeys::new(&found).map_err(internal)?.first_repeated() else { break };
+                let table = &Arc::new(self.table.clone());
+                let FoundRows { ids, values, .. } =
+                    Box::pin(lookup::rows_with_keys(work, table, key, found.slice(row, 1))).await?;
+                let holders = KeyHolders { table, key, values: &values, ids: ids.into_iter().flatten().collect() };
+                if values.num_rows() > 1 && !holders.wait_for_deleter(work, self.transaction).await? {
+                    let (constraint, key) = (constraint.name.clone(), describe(&found, &shape, row));
+                    return Err(WriteError::NotUnique { constraint, key }.into());
+                }
             }
         }
         Ok(())
+    }
+
+    /// Its rows cannot be looked up. So if open transactions would remove the duplicate, this waits for all of them.
+    async fn check_expressions(&self, work: Execution<'_>, constraint: &Constraint) -> Result<(), StatementError> {
+        match check_all_rows(work, self.table, constraint).await {
+            Err(StatementError::Write(WriteError::NotUnique { .. })) => {}
+            checked => return checked,
+        }
+        let asked = &StatementRequest { snapshot: Snapshot::Uncommitted, ..work.asked.clone() };
+        if check_all_rows(Execution { asked, ..work }, self.table, constraint).await.is_ok() {
+            self.transaction.wait_for_intents(self.control, self.table.id, self.deadline).await?;
+        }
+        check_all_rows(work, self.table, constraint).await
     }
 }
 
@@ -177,9 +202,7 @@ pub(crate) async fn first_text(
 fn write_error(error: StatementError) -> WriteError {
     match error {
         StatementError::Write(error) => error,
-        StatementError::CatalogChanged(_) => {
-            WriteError::Unwritten(AppendError::of(PartitionId(1), Failure::Final(PermanentFailure::Outdated)))
-        }
+        StatementError::CatalogChanged(_) => WriteError::Outdated,
         error => WriteError::Query(error.into()),
     }
 }

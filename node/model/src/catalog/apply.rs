@@ -44,7 +44,8 @@ struct Batch<'a> {
 impl Catalog {
     /// Applies all operations or none, by the rules of a cluster at `level`.
     pub(crate) fn apply_batch(&mut self, ops: Vec<CatalogOp>, level: u32, mode: Mode) -> Result<Applied, MetaError> {
-        let before = (ops.len() > 1 || !self.access.acls.is_empty()).then(|| self.clone());
+        let moves_sources = Feature::Lineage.is_at(level) && ops.iter().any(CatalogOp::vacates_name);
+        let before = (ops.len() > 1 || moves_sources || !self.access.acls.is_empty()).then(|| self.clone());
         let access = self.access.clone();
         let (applied, actor, vacated) = Default::default();
         let mut batch = Batch { catalog: self, level, mode, applied, actor, vacated };
@@ -54,7 +55,12 @@ impl Catalog {
             check_growth(&access, &self.access).map(|()| applied)
         });
         match (&outcome, before) {
-            (Ok(applied), _) if applied.is_changed => self.clean_up(mode),
+            (Ok(applied), before) if applied.is_changed => {
+                if let Some(before) = before.filter(|_| moves_sources) {
+                    self.follow_sources(&before);
+                }
+                self.clean_up(mode);
+            }
             (Err(_), Some(before)) => *self = before,
             (Err(_), None) => self.access = access,
             _ => {}

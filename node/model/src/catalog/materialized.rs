@@ -94,6 +94,13 @@ impl Catalog {
         }
     }
 
+    /// Refuses to give a column other values if a history has the old ones. To a view, that is like losing the column.
+    pub fn check_conversion(&self, table: &Table, column: &str) -> Result<(), MetaError> {
+        let mut without = table.clone();
+        without.columns.retain(|other| other.name != column);
+        self.check_histories(table, Some(&without))
+    }
+
     /// Drops the tables of materialized views that are gone.
     pub(super) fn drop_orphaned_storage(&mut self) {
         let keys: BTreeSet<String> = self.materialized_views().map(|view| view.key().to_owned()).collect();

@@ -108,6 +108,46 @@ pub enum CatalogOp {
     },
 }
 
+impl CatalogOp {
+    /// The table whose columns, options or policies it changes.
+    pub fn redefined_table(&self) -> Option<QualifiedName> {
+        match self {
+            Self::AlterTable {
+                change: TableChange::Expect { .. } | TableChange::Prepare(_) | TableChange::Abort { .. },
+                ..
+            } => None,
+            Self::AlterTable { table, .. } => Some(table.clone()),
+            Self::Access { change: AccessOp::RowSecurity { on, .. } | AccessOp::SetPolicy { on, .. } } => {
+                on.qualified_name()
+            }
+            _ => None,
+        }
+    }
+
+    /// The table that no other transaction may have locked.
+    pub fn locked_table(&self) -> Option<QualifiedName> {
+        match self {
+            Self::AlterTable { table, change: TableChange::Prepare(_) }
+            | Self::Lock { table }
+            | Self::MoveTable { table, .. }
+            | Self::Drop { kind: ObjectKind::Table, name: table, .. }
+            | Self::Rename { kind: ObjectKind::Table, name: table, .. } => Some(table.clone()),
+            _ => self.redefined_table(),
+        }
+    }
+
+    /// Whether a permanent name may mean something else afterwards, or nothing.
+    pub(super) fn vacates_name(&self) -> bool {
+        match self {
+            Self::Drop { name, .. } | Self::Rename { name, .. } | Self::MoveTable { table: name, .. } => {
+                name.schema.is_permanent()
+            }
+            Self::DropSchema { name, .. } => name.is_permanent(),
+            _ => false,
+        }
+    }
+}
+
 impl From<AccessOp> for CatalogOp {
     fn from(change: AccessOp) -> Self {
         Self::Access { change }

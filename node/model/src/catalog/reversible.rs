@@ -9,7 +9,32 @@ use crate::ident::quote;
 use crate::reply::MetaError;
 use crate::table::{Column, ColumnChange, Conversion, History, Retained, Table};
 
+/// Precedes the version in the name of a retained column.
+const RETAINED_IN: &str = " (retained in version ";
+
 impl Table {
+    /// Whether the rows of an `earlier` version now have other values under this name: it has passed to another column,
+    /// or a conversion was committed.
+    pub fn has_replaced_column(&self, earlier: &Self, name: &str) -> bool {
+        let Some(((position, new), (old_position, old))) = self.column(name).zip(earlier.column(name)) else {
+            return false;
+        };
+        let id = self.column_id(position);
+        let revisions = self.history.revisions.iter().rev().take_while(|it| it.version > earlier.version);
+        // A rollback converts from a retained copy, which undoes all conversions since that was made.
+        let mut undone_after = u32::MAX;
+        for revision in revisions.filter(|it| it.before.id == Some(id)) {
+            let Some(sql) = revision.conversion.using().filter(|_| revision.version.0 <= undone_after) else {
+                continue;
+            };
+            match sql.rsplit_once(RETAINED_IN).and_then(|(_, rest)| rest.strip_suffix(")\"")?.parse().ok()) {
+                Some(version) => undone_after = version,
+                None => return true,
+            }
+        }
+        id != earlier.column_id(old_position) || new.kind != old.kind
+    }
+
     /// Like [`Self::altered`], for a table that may have retained columns.
     pub(crate) fn altered_reversibly(mut self, change: TableChange) -> Result<Self, MetaError> {
         let before = self.without_retained();
@@ -30,7 +55,7 @@ impl Table {
         let Some((name, change)) = column_change.filter(|_| after.version > before.version) else { return Ok(self) };
         let (position, column) = self.require_column(&name)?;
         let (original, id) = (self.column_id(position), column.id);
-        let retained = Column::new(format!("{name:.40} (retained in version {})", self.version.0), column.kind.clone());
+        let retained = Column::new(format!("{name:.40}{RETAINED_IN}{})", self.version.0), column.kind.clone());
         match change {
             ColumnChange::Drop => {
                 self.follow_column(position, None)?;

@@ -48,13 +48,13 @@ impl Meta {
             | MetaCommand::CreateTable { .. }
             | MetaCommand::DropTable { .. }
             | MetaCommand::AddColumn { .. }
-            | MetaCommand::RenameTable { .. } => self.change_catalog(command).map(|(reply, _)| reply),
+            | MetaCommand::RenameTable { .. } => self.change_catalog(command, None).map(|(reply, _)| reply),
             MetaCommand::ReserveValues { .. } if command == MetaCommand::READ_SEQUENCES => {
                 let next_values = self.sequences().map(|(object, sequence)| (object.id, sequence.next)).collect();
                 Ok(MetaReply::Sequences { next_values })
             }
             MetaCommand::ReserveValues { sequence, count } => self.reserve_values(sequence, count),
-            MetaCommand::ChangeOnce { request, since, change } => self.change_once(request, since, *change),
+            MetaCommand::ChangeOnce { request, since, change, at } => self.change_once(request, since, *change, at),
         }
     }
 

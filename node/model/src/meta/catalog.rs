@@ -4,6 +4,7 @@ use crate::catalog::{CatalogOp, Definition, ObjectKind, QualifiedName, Sequence,
 use crate::feature::Feature;
 use crate::ids::TableId;
 use crate::meta::{Meta, MetaCommand, MetaError, MetaReply};
+use crate::stamp::Stamp;
 use crate::table::{HISTORY_OPTION, Table};
 
 impl MetaCommand {
@@ -88,14 +89,18 @@ impl Meta {
     }
 
     /// Applies a change of the catalog. Also returns the last table that it concerned, which may be dropped.
-    pub(super) fn change_catalog(&mut self, command: MetaCommand) -> Result<(MetaReply, Option<TableId>), MetaError> {
+    pub(super) fn change_catalog(
+        &mut self,
+        command: MetaCommand,
+        at: Option<Stamp>,
+    ) -> Result<(MetaReply, Option<TableId>), MetaError> {
         if matches!(command, MetaCommand::CreateTable { .. } | MetaCommand::ChangeCatalog { .. }) {
             self.cluster.ok_or(MetaError::NotBootstrapped)?;
         }
         if matches!(command, MetaCommand::ChangeCatalog { .. }) {
             self.require(Feature::Catalog)?;
         }
-        let first_new = self.catalog.next_table;
+        let (first_new, before) = (self.catalog.next_table, self.before(&command));
         let applied = match command {
             MetaCommand::ChangeDraft { txn, begun, action } => self.change_draft(txn, begun, action)?,
             command => {
@@ -106,6 +111,9 @@ impl Meta {
             }
         };
         self.catalog_version += u64::from(applied.is_changed);
+        if let Some(before) = before.filter(|_| applied.is_changed) {
+            self.record_dates(before, at);
+        }
         let is_new_and_replicated = |table: &Table| table.id >= first_new && table.is_replicated();
         if self.everywhere.is_none() && self.stored_tables().any(is_new_and_replicated) {
             self.create_replicated_partition();

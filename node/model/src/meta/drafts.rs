@@ -46,6 +46,10 @@ pub enum DraftAction {
 }
 
 impl Draft {
+    pub(super) fn tables(&self) -> impl Iterator<Item = TableId> {
+        self.tables.keys().copied()
+    }
+
     /// The catalog with the steps' own versions of its tables.
     fn steps_over(&self, committed: &Catalog) -> Catalog {
         let mut catalog = committed.clone();
@@ -81,7 +85,7 @@ impl Draft {
     }
 
     fn locks(&self, committed: &Catalog) -> impl Iterator<Item = Lock> {
-        let tables = self.tables.keys().map(|id| Lock::Table(*id));
+        let tables = self.tables().map(Lock::Table);
         self.steps.values().flat_map(move |patch| patch.locks(committed)).chain(tables)
     }
 }

@@ -55,6 +55,7 @@ impl Meta {
                 ..Catalog::default()
             },
             drafts: Vec::new(),
+            table_dates: self.table_dates.clone(),
             requests: self.requests.clone(),
             next_replica: self.next_replica,
             recovered_stamp: self.recovered_stamp,

@@ -10,7 +10,7 @@ use crate::stamp::Stamp;
 
 /// This build's level: the newest formats that it can write on disk and on the wire. If you raise it, keep all earlier
 /// levels working.
-pub const LEVEL: u32 = 9;
+pub const LEVEL: u32 = 10;
 
 /// The default level of a store, if none is recorded.
 pub(super) fn first() -> u32 {

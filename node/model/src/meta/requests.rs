@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use crate::ids::{SchemaVersion, TableId};
 use crate::meta::{Meta, MetaCommand, MetaError, MetaReply};
+use crate::stamp::Stamp;
 
 /// How many requests are remembered. The whole state is sent whenever it changes, so they are few. A request is
 /// forgotten after this many others have changed the catalog, and is refused then.
@@ -59,6 +60,7 @@ impl Meta {
         request: Uuid,
         since: u64,
         change: MetaCommand,
+        at: Option<Stamp>,
     ) -> Result<MetaReply, MetaError> {
         if let Some(done) = self.requests.done.iter().find(|done| done.request == request) {
             return Ok(self.reply_again(*done));
@@ -67,7 +69,7 @@ impl Meta {
             return Err(MetaError::RequestTooOld { catalog_version: self.catalog_version });
         }
         let before = self.catalog_version;
-        let (reply, table) = self.change_catalog(change)?;
+        let (reply, table) = self.change_catalog(change, at)?;
         // Requests that changed nothing are not remembered, since they may be repeated.
         if self.catalog_version > before {
             let version = table.and_then(|id| self.stored_table(id)).map(|table| table.version);

@@ -11,6 +11,7 @@ use super::{Change, Draft, Growth, Location, Meta, Partition, Replica, Requests,
 use crate::access::Access;
 use crate::catalog::{Catalog, DroppedTable, Object, Schema};
 use crate::ids::{ClusterId, Epoch, ObjectId, ReplicaId, StoreId, TableId};
+use crate::meta::TableDates;
 use crate::stamp::Stamp;
 use crate::table::{Table, is_default};
 
@@ -60,6 +61,8 @@ struct Stored<'a> {
     access: Cow<'a, Access>,
     #[serde(default, skip_serializing_if = "is_default")]
     growth: Cow<'a, Growth>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    table_dates: Cow<'a, TableDates>,
 }
 
 impl Serialize for Meta {
@@ -91,6 +94,7 @@ impl Serialize for Meta {
             recovered_stamp: self.recovered_stamp,
             drafts: Cow::Borrowed(&self.drafts),
             growth: Cow::Borrowed(&self.growth),
+            table_dates: Cow::Borrowed(&*self.table_dates),
             access: Cow::Borrowed(&*self.catalog.access),
         };
         stored.serialize(serializer)
@@ -121,6 +125,7 @@ impl<'de> Deserialize<'de> for Meta {
             recovered_stamp: stored.recovered_stamp,
             drafts: stored.drafts.into_owned(),
             growth: stored.growth.into_owned(),
+            table_dates: Arc::new(stored.table_dates.into_owned()),
             catalog: Catalog {
                 tables: stored.tables.into_owned(),
                 next_table: stored.next_table,

@@ -263,8 +263,7 @@ fn any_command() -> impl Strategy<Value = MetaCommand> {
         2 => (0..9_u128, 0..9_u64, catalog_command()).prop_map(|(request, since, change)| MetaCommand::ChangeOnce {
             request: Uuid::from_u128(request),
             since,
-            change: Box::new(change),
-        }),
+            change: Box::new(change), at: None }),
         1 => (1..6_u128, any::<bool>())
             .prop_map(|(number, draining)| MetaCommand::DrainStore { store: store(number), draining }),
         1 => (1..6_u128).prop_map(|number| MetaCommand::RetireStore { store: store(number) }),

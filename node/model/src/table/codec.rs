@@ -77,6 +77,7 @@ impl Table {
             history,
             renames,
             time_travel,
+            lineage,
         } = self;
         id.0 != JSON_FORM
             && schema.is_main()
@@ -88,6 +89,7 @@ impl Table {
             && is_default(history)
             && *renames == 0
             && time_travel.is_none()
+            && is_default(lineage)
             && columns.iter().all(Column::is_compact)
     }
 

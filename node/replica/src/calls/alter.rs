@@ -19,11 +19,12 @@ use crate::rows::TableError;
 
 enum Obstacle {
     Draft(TxnId),
-    Renamed,
+    Outdated,
+    Queue,
     Definition(Box<Table>),
 }
 
-/// What the sender has said about the rows.
+/// The conditions under which the rows are taken.
 pub(super) struct Terms {
     /// Their idempotency key.
     pub request: KeyDigest,
@@ -33,6 +34,10 @@ pub(super) struct Terms {
     pub precedes_lock: bool,
     /// They are refused if the table has had more names since.
     pub renames: Option<u64>,
+    /// Or if it was changed since this version of the catalog.
+    pub planned_at: Option<u64>,
+    /// Other statements have come for the same rows first.
+    pub is_queued: bool,
 }
 
 /// [`Leadership::submit`], once the rows are checked against the table's newest definition.
@@ -41,7 +46,7 @@ pub(super) async fn submit(
     local: &LocalReplica,
     leadership: &Leadership,
     write: Write,
-    Terms { request, if_current, precedes_lock, renames }: Terms,
+    Terms { request, if_current, precedes_lock, renames, planned_at, is_queued }: Terms,
     deadline: Instant,
 ) -> Result<bool, Failure> {
     let mut checked = None;
@@ -53,9 +58,12 @@ pub(super) async fn submit(
             let newest = stricter(&meta, &write.table).filter(|newest| checked.as_ref() != Some(*newest));
             let is_renamed =
                 renames.zip(meta.tables.get(&write.table.id)).is_some_and(|(sent, now)| now.renames > sent);
+            let is_changed = planned_at.is_some_and(|version| meta.table_dates.changed(write.table.id) > version);
             match (holder(&meta, &write).filter(|_| !precedes_lock), newest) {
-                _ if is_renamed => Obstacle::Renamed,
+                _ if is_renamed || is_changed => Obstacle::Outdated,
                 (Some(holder), _) => Obstacle::Draft(holder),
+                // The table's holder must not wait for those that wait for it.
+                _ if is_queued && meta.holder(write.table.id).is_none() => Obstacle::Queue,
                 (None, Some(newest)) => Obstacle::Definition(Box::new(newest.clone())),
                 (None, None) => return Ok(leadership.submit(write)),
             }
@@ -74,7 +82,8 @@ pub(super) async fn submit(
                 drop(write);
                 return Err(blocked(member, local, writer, holder).await);
             }
-            Obstacle::Renamed => return Err(refuse(Code::Outdated, "the table was renamed")),
+            Obstacle::Outdated => return Err(refuse(Code::Outdated, "the table was changed or renamed")),
+            Obstacle::Queue => return Err(refuse(Code::Queued, "other statements wait for the rows")),
             Obstacle::Definition(newest) => *newest,
         };
         if if_current && newest.is_revised_since(write.table.version) {

@@ -158,7 +158,8 @@ async fn write(
     if gone.is_some() {
         rows_caught_up(local, deadline).await?;
     }
-    let RowsPart { if_current, alone: wants_own_entry, precedes_lock, renames, splits, .. } = part;
+    let RowsPart { if_current, alone: wants_own_entry, precedes_lock, renames, planned_at, splits, .. } = part;
+    let is_queued = is_queued(member, local, &part);
     let bytes = checks::stored_bytes(&*member.rows, &part)?.max(part.data.len()) + part.gone.len();
     let ledger = PartWrite {
         writer: part.writer(),
@@ -199,7 +200,7 @@ async fn write(
     let (reply, outcome) = oneshot::channel();
     let is_alone = wants_own_entry || !may_propose(space_for(&local.group, &member.space_now), limits::ENTRY_BYTES);
     let write = Write { table, part, gone, on_conflict, reply, is_alone, ledger, after, admission };
-    let terms = alter::Terms { request, if_current, precedes_lock, renames };
+    let terms = alter::Terms { request, if_current, precedes_lock, renames, planned_at, is_queued };
     if !alter::submit(member, local, &leadership, write, terms, deadline).await? {
         return if local.is_ready() {
             Err(refuse(Code::Busy, "more requests wait for this partition than it may hold"))
@@ -235,6 +236,15 @@ async fn write(
             Err(refuse(Code::UnknownOutcome, "no quorum responded in time: retry it with the same key"))
         }
     }
+}
+
+/// Whether the part has to let statements go first that wait for its rows.
+fn is_queued(member: &Member, local: &LocalReplica, part: &RowsPart) -> bool {
+    let (table, txn) = (TableId(part.table), part.writer().map(|writer| writer.txn));
+    let intent = || local.rows.as_ref()?.with_ledger(|ledger| ledger.intent(txn?));
+    // They may be waiting for a transaction that has written here.
+    member.wait_queues.is_behind(local.id(), part.waiter, txn, table, &part.claimed)
+        && intent().is_none_or(|intent| !intent.tables.contains(&table))
 }
 
 /// Waits until the replicas have time for so many more bytes of rows, and this store has memory for them.

@@ -19,8 +19,8 @@ use crate::{checks, read_index};
 
 /// How long a write waits for a transaction in its way. That is enough to settle one that has committed.
 const SETTLE_TIME: Duration = Duration::from_millis(30);
-/// How long [`Call::Await`] waits. The gateway then looks for a deadlock.
-const AWAIT_TIME: Duration = Duration::from_millis(500);
+/// How long [`Call::Await`] and [`Call::Enqueue`] wait. The gateway then looks for a deadlock.
+const AWAIT_TIME: Duration = Duration::from_millis(250);
 
 pub(super) async fn call(
     member: &Member,
@@ -102,7 +102,8 @@ struct Leader<'a> {
 
 impl Leader<'_> {
     async fn answer(&self, call: Call) -> Result<Reply, Failure> {
-        let rows = self.rows;
+        let Self { member, local, rows, deadline } = *self;
+        let patience = AWAIT_TIME.min(deadline.saturating_duration_since(Instant::now()) / 2);
         let (least, reply) = match call {
             Call::Propose { op, after } => return self.propose(op, after).await.map(Reply::Verdict),
             Call::Close(stamp) => {
@@ -126,9 +127,16 @@ impl Leader<'_> {
                 records.retain(|record| matches!(record, HomeRecord::Open { .. }));
                 (least, Reply::Open(records))
             }
-            Call::Await(holder) => {
-                let most = AWAIT_TIME.min(self.deadline.saturating_duration_since(Instant::now()) / 2);
-                return Ok(Reply::Awaited(wait_for(self.member, rows, holder, most).await));
+            Call::Await(holder) => return Ok(Reply::Awaited(wait_for(member, rows, holder, patience).await)),
+            Call::Enqueue(_) | Call::Dequeue(_) if !local.is_ready() => return Err(not_leader(local)),
+            Call::Enqueue(ticket) => {
+                return Ok(Reply::Enqueued(
+                    member.wait_queues.enqueue(local.id(), ticket, Instant::now() + patience).await,
+                ));
+            }
+            Call::Dequeue(waiter) => {
+                member.wait_queues.dequeue(local.id(), waiter);
+                return Ok(Reply::Dequeued);
             }
             Call::Status { txns, closed } => {
                 let least = if let Some(stamp) = closed { self.close(stamp).await? } else { self.catch_up().await? };

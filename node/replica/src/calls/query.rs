@@ -122,11 +122,13 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         Some((answer, visibility)) => (VisibleWrites::applied(bounds, visibility), answer?),
         None => {
             let reader = Reader { deadline: wait_until, ..reader };
-            let is_stale = (consistency == Consistency::Stale || request.speculative) && !has_time_travel;
+            let is_stale =
+                (consistency == Consistency::Stale || request.speculative || request.uncommitted) && !has_time_travel;
             let (visibility, mut bounds) = if is_stale {
                 let reached = wait_for_each(member, &groups, &bounds, wait_until, LocalReplica::wait_previewed).await;
                 reached.map_err(|groups| not_ready(&groups))?;
-                (Visibility { is_speculative: request.speculative, ..reader.stale() }, bounds)
+                let visibility = if request.uncommitted { Visibility::ALL } else { reader.stale() };
+                (Visibility { is_speculative: request.speculative, ..visibility }, bounds)
             } else {
                 Box::pin(reader.snapshot(bounds)).await.map_err(|groups| not_ready(&groups))?
             };

@@ -11,6 +11,7 @@ use raftduck_model::meta::{DraftAction, MetaCommand};
 use raftduck_model::{LogTime, PartitionId, Stamp};
 use raftduck_txn::{ABANDONED_AFTER, Call, HomeRecord, Intent, Reply, Status, Verdict};
 use tokio::time::{Instant, timeout};
+use uuid::Uuid;
 
 use super::leaders;
 use crate::lookahead::Lookahead;
@@ -173,17 +174,28 @@ async fn end_drafts(member: &Member) {
 }
 
 async fn end_draft(member: &Member, home: &Led, txn: TxnId, begun: Stamp) {
-    // A transaction has a record before it has a draft.
     if let Status::Open { .. } = home.rows.with_ledger(|ledger| ledger.status(txn, begun)) {
         return;
     }
-    let abandon = propose(txn.home, LedgerOp::Abandon { txn, begun, forced: false }, begun);
-    let is_committed = match ask(member, vec![abandon]).await.pop().flatten() {
-        Some(Reply::Verdict(Verdict::Committed(_))) => true,
-        Some(Reply::Verdict(Verdict::Aborted)) => false,
-        _ => return,
+    let status = Call::Status { txns: vec![(txn, begun)], closed: None };
+    let Some(Reply::Statuses(statuses)) = ask(member, vec![(txn.home, status)]).await.pop().flatten() else { return };
+    let commit = match statuses.first() {
+        Some(Status::Committed(stamp)) => Some(*stamp),
+        // A transaction has a record before it has a draft. So its gateway has rolled it back, or its home.
+        Some(Status::Unrecorded | Status::Gone) => None,
+        Some(Status::Open { .. }) | None => return,
     };
-    let end = MetaCommand::ChangeDraft { txn, begun, action: DraftAction::End { is_committed } };
+    let end = MetaCommand::ChangeOnce {
+        // Repeating it does no harm, and a late change may have begun the draft again.
+        request: Uuid::from_u64_pair(txn.number, home.now.0),
+        since: u64::MAX,
+        change: Box::new(MetaCommand::ChangeDraft {
+            txn,
+            begun,
+            action: DraftAction::End { is_committed: commit.is_some() },
+        }),
+        at: commit,
+    };
     // If this fails, the next round finds the draft again.
     let _ = member.propose_meta(&end, Instant::now() + CALL_TIME).await;
 }
@@ -203,7 +215,7 @@ async fn sweep_all(member: &Member) {
         let mut commits = Vec::new();
         for record in led.iter().flat_map(old) {
             match record {
-                HomeRecord::Open { txn, begun, .. } => {
+                HomeRecord::Open { txn, begun, .. } | HomeRecord::Aborted { txn, begun, .. } => {
                     calls.push(propose(txn.home, LedgerOp::Abandon { txn, begun, forced: false }, begun))
                 }
                 HomeRecord::Committed { txn, .. } if member.meta.borrow().draft(txn).is_some() => {}
@@ -220,7 +232,11 @@ fn expiries(member: &Member, led: &Led) -> Calls {
     let expire = led.rows.with_ledger(|ledger| ledger.histories()).into_iter().filter_map(|history| {
         let table = history.table;
         let horizon = match meta.stored_table(table) {
-            Some(known) => history.due(led.now, known.history_time())?,
+            // A draft that changes the time may commit or roll back.
+            Some(stored) => {
+                let committed = meta.tables.get(&table).unwrap_or(stored);
+                history.due(led.now, stored.history_time().max(committed.history_time()))?
+            }
             None if meta.is_purged(table) && !led.rows.tables().contains(&table) => Stamp::MAX,
             None => return None,
         };

@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 
 use raftduck_model::catalog::ObjectName;
+use raftduck_model::ident::quote;
+use raftduck_model::table::HIDDEN_COLUMNS;
 
 use super::parser::Parser;
 use super::{HeadError, STATEMENT_BYTES};
@@ -80,6 +82,37 @@ pub fn take_locking_clauses(sql: &str) -> Result<(Cow<'_, str>, TableLocks), Hea
     Ok((replace(sql, edits).into(), locks))
 }
 
+/// A query that reads `stand_in` in place of a table, and has its hidden columns last. None unless its outermost FROM
+/// has the table exactly once.
+pub fn with_row_ids(sql: &str, table: &ObjectName, stand_in: &str) -> Option<String> {
+    let tokens = significant(sql);
+    let (mut depth, mut from, mut found) = (0, None, Vec::new());
+    for (at, token) in tokens.iter().enumerate() {
+        depth += i32::from(token.opens()) - i32::from(token.closes());
+        if depth > 0 {
+            continue;
+        }
+        if from.is_some() && AFTER_FROM.iter().any(|word| token.is_word(word)) {
+            break;
+        }
+        if token.is_word("FROM") && !tokens.get(at.checked_sub(1)?)?.is_word("DISTINCT") {
+            from.get_or_insert(token.offset);
+        }
+        let mut parser = Parser { text: sql, tokens: &tokens, at: at + 1 };
+        if from.is_some()
+            && begins_relation(token.text)
+            && let Some((name, alias)) = parser.relation()
+            && name == *table
+        {
+            parser.at += usize::from(parser.peek().and_then(|token| token.name()).as_ref() == Some(&alias));
+            found.push((tokens.get(at + 1)?.offset..parser.previous_end(), quote(&alias).into_owned()));
+        }
+    }
+    let ([(relation, alias)], from) = (<[_; 1]>::try_from(found).ok()?, from?);
+    let ids = HIDDEN_COLUMNS.map(|column| format!(", {alias}.{column} AS \"locked {column}\" ")).concat();
+    Some(replace(sql, vec![(from..from, ids), (relation, format!(" {} AS {alias} ", quote(stand_in)))]))
+}
+
 fn begins_relation(token: &str) -> bool {
     ["FROM", "JOIN", ",", "("].iter().any(|text| token.eq_ignore_ascii_case(text))
 }
@@ -89,7 +122,7 @@ impl Parser<'_> {
     fn relation(&mut self) -> Option<(ObjectName, String)> {
         let name = self.table_name().ok()?;
         self.take("AS");
-        let is_keyword = |text: &str| raftduck_model::ident::quote(text) != text && !text.starts_with('"');
+        let is_keyword = |text: &str| quote(text) != text && !text.starts_with('"');
         let alias = self.peek().filter(|token| !is_keyword(token.text)).and_then(|token| token.name());
         Some((name.clone(), alias.unwrap_or(name.name)))
     }

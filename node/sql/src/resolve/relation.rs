@@ -218,7 +218,16 @@ impl<'a, E: Environment> Resolver<'a, E> {
                     || is_filtered(&Securable::relation(&stored.source)),
                 false,
             ),
-            None => (false, access.acls.keys().any(is_filtered)),
+            None => {
+                let is_guarded = self.catalog.storage(view, Storage::Rows).is_some_and(|stored| {
+                    self.readers.iter().any(|reader| self.catalog.is_guarded_by_lineage(stored, &path.rights, reader))
+                });
+                // A view around this one has stored the same rows.
+                self.filtered_tables += usize::from(is_guarded);
+                let may_guard = self.readers.iter().any(|reader| !reader.is_admin())
+                    && self.catalog.tables.values().any(|table| table.lineage.has_lost_policies);
+                (is_guarded, may_guard || access.acls.keys().any(is_filtered))
+            }
         };
         if must_run && view.history().is_some() {
             return Err(CheckError::from(AccessError::Denied(format!(

@@ -35,6 +35,12 @@ pub enum HomeRecord {
         stamp: Stamp,
         partitions: Vec<PartitionId>,
     },
+    /// It was ended from outside. The record stays until the floor can pass it without harm to others.
+    Aborted {
+        txn: TxnId,
+        at: LogTime,
+        begun: Stamp,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -54,7 +60,8 @@ pub enum Status {
 impl HomeRecord {
     /// Whether it has not changed for [`ABANDONED_AFTER`].
     pub fn is_old(&self, now: LogTime) -> bool {
-        let (Self::Open { renewed: since, .. } | Self::Committed { at: since, .. }) = self;
+        let (Self::Open { renewed: since, .. } | Self::Committed { at: since, .. } | Self::Aborted { at: since, .. }) =
+            self;
         Duration::from_micros(now.0.saturating_sub(since.0)) >= ABANDONED_AFTER
     }
 }
@@ -96,6 +103,7 @@ impl Draft<'_> {
     pub(super) fn renew(&mut self, txn: TxnId, begun: Stamp, waits_for: Option<TxnId>, owner: Owner) -> Verdict {
         let floor = match self.now().get(Key::HomeRecord(txn)) {
             Some(HomeRecord::Committed { stamp, .. }) => return Verdict::Committed(stamp),
+            Some(HomeRecord::Aborted { .. }) => return Verdict::Aborted,
             Some(HomeRecord::Open { floor, .. }) => floor,
             None => self.clock.floor,
         };
@@ -109,6 +117,7 @@ impl Draft<'_> {
     pub(super) fn abandon(&mut self, txn: TxnId, begun: Stamp, is_forced: bool) -> Verdict {
         match self.now().get(Key::HomeRecord(txn)) {
             Some(HomeRecord::Committed { stamp, .. }) => Verdict::Committed(stamp),
+            Some(record @ HomeRecord::Aborted { .. }) if !record.is_old(self.time) => Verdict::Aborted,
             Some(record) if !is_forced && !record.is_old(self.time) => Verdict::Done,
             _ => {
                 self.delete(Key::HomeRecord(txn));
@@ -118,9 +127,24 @@ impl Draft<'_> {
         }
     }
 
+    /// Does nothing without a record.
+    pub(super) fn abort(&mut self, txn: TxnId) -> Verdict {
+        match self.now().get(Key::HomeRecord(txn)) {
+            None => Verdict::Done,
+            Some(HomeRecord::Committed { stamp, .. }) => Verdict::Committed(stamp),
+            Some(HomeRecord::Open { begun, .. } | HomeRecord::Aborted { begun, .. }) => {
+                self.put(Key::HomeRecord(txn), &HomeRecord::Aborted { txn, at: self.time, begun });
+                Verdict::Aborted
+            }
+        }
+    }
+
     pub(super) fn forget(&mut self, txn: TxnId) {
-        if let Some(HomeRecord::Committed { stamp, .. }) = self.now().get(Key::HomeRecord(txn)) {
-            self.clock.floor = self.clock.floor.max(stamp);
+        match self.now().get(Key::HomeRecord(txn)) {
+            Some(HomeRecord::Committed { stamp, .. }) => self.clock.floor = self.clock.floor.max(stamp),
+            // Its commit may still be on its way.
+            Some(HomeRecord::Aborted { .. }) => return,
+            Some(HomeRecord::Open { .. }) | None => {}
         }
         self.delete(Key::HomeRecord(txn));
     }

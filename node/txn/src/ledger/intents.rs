@@ -160,13 +160,7 @@ impl Draft<'_> {
         let undone = undone.filter(|span| span.first <= span.last).collect();
         if after.is_none() && kept == end {
             self.delete(Key::Intent(intent.txn));
-            // Readers then get a snapshot above the undone writes, which needs no filter.
-            for table in intent.tables {
-                let mut history = self.now().history(table);
-                history.committed = stamp;
-                self.put(Key::Table(table), &history);
-            }
-            self.clock.committed = stamp;
+            self.note_undone(intent.tables, stamp);
         } else {
             let (last, is_aborted) = (intent.last.min(kept), after.is_none());
             // Later writes begin a step, since the size of this one is unknown.
@@ -174,6 +168,24 @@ impl Draft<'_> {
             self.put(Key::Intent(writer.txn), &Intent { last, is_aborted, step_bytes, ..intent });
         }
         (Effect::Undo(undone), if kept == end { Verdict::Done } else { Verdict::Unfinished })
+    }
+
+    /// A late command finds a later epoch, and does nothing.
+    pub(super) fn release(&mut self, writer: Writer, tables: &[TableId], stamp: Stamp) {
+        let Some(mut intent) = self.now().intent_of(writer) else { return };
+        let released = intent.tables.extract_if(.., |table| tables.contains(table)).collect();
+        self.put(Key::Intent(writer.txn), &intent);
+        self.note_undone(released, stamp);
+    }
+
+    /// Readers then get a snapshot above the undone writes, which needs no filter.
+    fn note_undone(&mut self, tables: Vec<TableId>, stamp: Stamp) {
+        for table in tables {
+            let mut history = self.now().history(table);
+            history.committed = stamp;
+            self.put(Key::Table(table), &history);
+        }
+        self.clock.committed = stamp;
     }
 
     pub(super) fn settle(&mut self, commits: &[(TxnId, Stamp)]) {

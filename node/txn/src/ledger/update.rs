@@ -79,6 +79,11 @@ impl Ledger<'_> {
                 (Effect::None, draft.renew(*txn, *begun, *waits_for, owner.clone()))
             }
             LedgerOp::Abandon { txn, begun, forced } => (Effect::None, draft.abandon(*txn, *begun, *forced)),
+            LedgerOp::Abort { txn } => (Effect::None, draft.abort(*txn)),
+            LedgerOp::Release { writer, tables } => {
+                draft.release(*writer, tables, command.stamp);
+                (Effect::None, Verdict::Done)
+            }
             LedgerOp::Forget { txns } => {
                 txns.iter().for_each(|txn| draft.forget(*txn));
                 (Effect::None, Verdict::Done)

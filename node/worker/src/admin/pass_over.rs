@@ -162,9 +162,14 @@ fn has_outcome(entry: &CommittedEntry) -> bool {
         | LedgerOp::Settle { .. }
         | LedgerOp::Renew { .. }
         | LedgerOp::Abandon { .. }
+        | LedgerOp::Abort { .. }
         | LedgerOp::Forget { .. } => true,
         // The partition's leader proposes a rollback or an expiry again.
-        LedgerOp::Write { .. } | LedgerOp::Undo { .. } | LedgerOp::Expire { .. } | LedgerOp::Tick => false,
+        LedgerOp::Write { .. }
+        | LedgerOp::Undo { .. }
+        | LedgerOp::Expire { .. }
+        | LedgerOp::Release { .. }
+        | LedgerOp::Tick => false,
     })
 }
 

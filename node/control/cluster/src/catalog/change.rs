@@ -1,26 +1,29 @@
 //! Changes the catalog: sends a command to the meta group's leader, and then waits until every partition's leader knows
 //! the change.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::error::Error;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftduck_duckdb::{CreateError, Fault, ScratchError};
 use raftduck_model::catalog::CatalogOp;
-use raftduck_model::ledger::TxnId;
 use raftduck_model::meta::{MetaCommand, MetaError, MetaReply};
-use raftduck_model::{Feature, GroupId, StoreId};
+use raftduck_model::{Feature, GroupId, Stamp, StoreId};
 use raftduck_request::caller::Caller;
+use raftduck_txn::Claim;
 use raftduck_wire::proto::store::MetaRequest;
 use raftduck_wire::rpc::MetaAnswer;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use uuid::Uuid;
 
 use super::error::ChangeError;
+use super::scope::Scope;
+use super::temporary::from_now;
 use super::{SETTLE_TIMEOUT, newest_view, settle};
 use crate::control::Control;
-use crate::view::{ClusterView, never_connected};
+use crate::view::never_connected;
+use crate::wait::Wait;
 
 mod pin;
 
@@ -63,30 +66,43 @@ pub fn change_verbatim(
             // No definition changes, so nobody has to learn of it.
             return send(control, None, &change, deadline).await?.0.map_err(ChangeError::Refused);
         }
+        let (waiter, ops) = (control.waiter(), change.clone().into_ops());
         loop {
-            try_table(control, &change, deadline).await?;
-            let outcome = match control.scope().zip(change.clone().into_ops()) {
-                Some((transaction, ops)) => transaction.change(ops, deadline).await,
-                None => submit(control, request, &change, deadline).await,
-            };
-            let Err(ChangeError::Refused(MetaError::Locked { holder })) = outcome else { return outcome };
-            match control.scope() {
-                Some(transaction) => transaction.wait_for(holder, deadline).await?,
-                None => wait_for_draft(control, holder, deadline).await?,
+            if !wait_for_tables(control, ops.as_deref().unwrap_or_default(), deadline).await? {
+                try_table(control, &change, deadline).await?;
+                let outcome = match control.scope().zip(ops.clone()) {
+                    Some((transaction, ops)) => transaction.change(&waiter, ops, deadline).await,
+                    None => submit(control, request, &change, deadline).await,
+                };
+                let Err(ChangeError::Refused(MetaError::Locked { holder })) = outcome else { return outcome };
+                Wait::new(control, control.scope().and_then(Scope::party), deadline).for_draft(holder).await?;
+            }
+            if waiter.planned_at().is_some() {
+                return Err(ChangeError::Outdated);
             }
         }
     })
 }
 
-/// Waits until a transaction has changed or ended its draft.
-async fn wait_for_draft(control: &Control, holder: TxnId, deadline: Instant) -> Result<(), ChangeError> {
-    let (mut view, version) = (control.watch(), |view: &ClusterView| Some(view.meta.draft(holder)?.version));
-    let seen = version(&view.borrow());
-    let changed = async {
-        // This gateway may be behind the meta group, or ahead.
-        if seen.is_none() { sleep(PAUSE).await } else { drop(view.wait_for(|view| version(view) != seen).await) }
-    };
-    timeout_at(deadline, changed).await.map_err(|_| ChangeError::Refused(MetaError::Locked { holder }))
+/// Takes a turn for each table that the operations lock. Returns whether another transaction was in the way.
+async fn wait_for_tables(control: &Control, ops: &[CatalogOp], deadline: Instant) -> Result<bool, ChangeError> {
+    let (seen, committed) = (control.view(), control.outside().view());
+    let (own, names) = (control.scope().and_then(Scope::party), ops.iter().filter_map(CatalogOp::locked_table));
+    for table in BTreeSet::from_iter(names.filter_map(|name| Some(seen.meta.table_named(&name)?.id))) {
+        let needs_turn = match committed.meta.holder(table) {
+            Some(holder) => own.as_ref().is_none_or(|own| own.id != holder),
+            // A change outside of a transaction holds up nobody.
+            None => control.scope().is_some(),
+        };
+        if needs_turn {
+            let mut wait = Wait::new(control, own.clone(), deadline);
+            wait.for_table(table, Claim::Exclusive).await?;
+            if wait.has_waited {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Has the meta group apply a command, and waits until the partitions' leaders and this gateway know its effect.
@@ -169,7 +185,7 @@ async fn send(
             // A repetition only leaves a gap.
             change.clone()
         } else if is_repeatable {
-            MetaCommand::ChangeOnce { request, since, change: Box::new(change.clone()) }
+            MetaCommand::ChangeOnce { request, since, change: Box::new(change.clone()), at: time_of(control, change) }
         } else if is_outcome_unknown {
             // A repeated command might drop a new table of the same name.
             break;
@@ -213,6 +229,13 @@ async fn send(
         }
     }
     Err(if is_outcome_unknown { ChangeError::Unknown } else { ChangeError::NoLeader })
+}
+
+/// From when the tables that a command commits have a history.
+fn time_of(control: &Control, change: &MetaCommand) -> Option<Stamp> {
+    // A transaction's rows exist from its commit on, whose stamp may be ahead of the clock.
+    let commit = matches!(change, MetaCommand::ChangeDraft { .. }).then(|| control.router.stamp());
+    Some(Stamp::at(from_now(Duration::ZERO))).max(commit).filter(|_| control.view().meta.has(Feature::TableDates))
 }
 
 fn is_silent(silent: &HashMap<StoreId, Instant>, store: StoreId) -> bool {

@@ -30,6 +30,9 @@ pub enum ChangeError {
     /// The statement's transaction has ended, or waited in vain for another. Nothing was changed.
     #[error("{0}")]
     Transaction(Problem),
+    /// The statement has waited for another transaction, and has to be planned again.
+    #[error("the catalog was changed while the statement waited")]
+    Outdated,
     #[error("the command cannot be encoded")]
     Encode(#[source] serde_json::Error),
 }

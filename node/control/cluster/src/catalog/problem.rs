@@ -11,6 +11,7 @@ impl From<ChangeError> for Problem {
             ChangeError::Refused(error) => error.into(),
             ChangeError::NoLeader => Self::new(Code::NoLeader, detail).retry_after(SOON),
             ChangeError::Unknown => Self::new(Code::OutcomeUnknown, detail).hint("SHOW TABLES says whether it was"),
+            ChangeError::Outdated => Self::new(Code::TableDropped, detail),
             ChangeError::Untried(_) => Self::busy(detail),
             ChangeError::Unsettled(partitions) => Self::new(Code::OutcomeUnknown, detail)
                 .partitions(&[], partitions)

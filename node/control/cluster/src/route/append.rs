@@ -205,7 +205,8 @@ impl Router {
         let tracks = self.send_in_order(table, parts, Order::AtOnce, begin, deadline).await;
         // A transaction sends a blocked part again, or undoes it.
         let is_certain = |track: &PendingPart| {
-            self.coordinator.is_some() && matches!(track.state, State::Failed(PermanentFailure::Blocked(_)))
+            self.coordinator.is_some()
+                && matches!(track.state, State::Failed(PermanentFailure::Blocked(_) | PermanentFailure::Queued))
         };
         let result = |track| part_result(PendingPart { uncertain: !is_certain(&track) && track.uncertain, ..track });
         tracks.into_iter().map(result).collect()
@@ -535,7 +536,9 @@ fn part_result(track: PendingPart) -> PartResult {
         State::Failed(PermanentFailure::DuplicateKey { .. }) if track.uncertain && track.part.gone.is_empty() => {
             Err(Failure::Unknown)
         }
-        State::Failed(PermanentFailure::Blocked(_)) if track.uncertain => Err(Failure::Unknown),
+        State::Failed(PermanentFailure::Blocked(_) | PermanentFailure::Queued) if track.uncertain => {
+            Err(Failure::Unknown)
+        }
         State::Failed(reason) => Err(Failure::Final(reason)),
         State::InFlight => Err(Failure::Unknown),
         State::Due(_) if track.uncertain => Err(Failure::Unknown),

@@ -49,7 +49,10 @@ pub(super) type Outcomes = Result<Vec<Option<Outcome>>, NoAnswer>;
 
 impl Router {
     pub(super) fn on_wire(&self, part: &Part, table: Option<&Table>) -> RowsPart {
-        let sent = RowsPart { after: self.stamp().0, ..self.mode.apply_to(part.on_wire(table)) };
+        let mut sent = RowsPart { after: self.stamp().0, ..self.mode.apply_to(part.on_wire(table)) };
+        if let Some((waiter, table)) = self.mode.waiter.zip(table) {
+            (sent.waiter, sent.claimed) = (waiter, part.claimed_rows(table).into_iter().flatten().collect());
+        }
         if self.is_for_ledger {
             return RowsPart { ledger: true, transaction: false, ..sent };
         }

@@ -20,6 +20,14 @@ pub struct WriteMode {
     pub precedes_lock: bool,
     /// The table's [`raftduck_model::Table::renames`] when it was found by its name, if it must still have that name.
     pub renames: Option<u64>,
+    /// The parts are refused if the table was changed after this version of the catalog.
+    pub planned_at: Option<u64>,
+    /// The parts only add rows to those that their statement has written, so they need no `planned_at`.
+    pub continues_load: bool,
+    /// With the id of a [`crate::waiter::Waiter`], small parts let statements go first that wait for their rows.
+    pub waiter: Option<u64>,
+    /// The sender reads rows again that were overtaken. After a wait for a few, it does so at once.
+    pub reads_again: bool,
     /// The version of the map by which the parts were made, or an earlier one.
     pub splits: u32,
     /// After a split, parts are refused instead of divided. Those that delete rows always are.
@@ -32,9 +40,10 @@ impl WriteMode {
     }
 
     pub(super) fn apply_to(self, part: RowsPart) -> RowsPart {
-        let Self { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock, renames, .. } = self;
+        let Self { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock, renames, planned_at, .. } =
+            self;
         let on_conflict = on_conflict as u32;
-        RowsPart { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock, renames, ..part }
+        RowsPart { on_conflict, keeps_keys, lock_owner, if_current, alone, precedes_lock, renames, planned_at, ..part }
     }
 }
 

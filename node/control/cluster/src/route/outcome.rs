@@ -31,6 +31,8 @@ pub enum PermanentFailure {
     Moved,
     #[error("the open transaction {0} has changed some of the rows")]
     Blocked(TxnId),
+    #[error("other statements wait for some of the rows")]
+    Queued,
     #[error("the transaction has ended")]
     TxnEnded,
     #[error("Duplicate key \"{key}\" violates primary key constraint")]
@@ -133,6 +135,7 @@ pub(super) fn interpret(outcome: Option<Outcome>) -> NextStep {
                 Some(holder) => NextStep::Failed(PermanentFailure::Blocked(holder.into())),
                 None => again(NotWrittenReason::Unsent, false),
             },
+            Code::Queued => NextStep::Failed(PermanentFailure::Queued),
             Code::TxnEnded => NextStep::Failed(PermanentFailure::TxnEnded),
             Code::DiskFull => NextStep::Failed(PermanentFailure::DiskFull(refused.detail)),
             Code::MemoryFull => NextStep::Failed(PermanentFailure::MemoryFull(refused.detail)),

@@ -116,7 +116,7 @@ impl AppendError {
         self
     }
 
-    /// Whether a part was refused because of [`super::WriteMode::if_current`] or [`super::WriteMode::renames`].
+    /// Whether a part was refused because the table has changed: see [`super::WriteMode`].
     pub fn is_outdated(&self) -> bool {
         self.failed.values().any(|failure| *failure == Failure::Final(PermanentFailure::Outdated))
     }

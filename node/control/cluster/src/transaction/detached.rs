@@ -11,9 +11,9 @@ use raftduck_model::{BodyDigest, PartitionId, TableId};
 use raftduck_txn::{Call, Coordinator, HomeRecord, Reply};
 use tokio::time::Instant;
 
-use super::keeper::{MAX_AGE, State};
 use super::{Commit, CommitKey, Transaction, end};
 use crate::control::Control;
+use crate::keeper::{MAX_AGE, State};
 use crate::route::{AppendError, Part};
 use crate::write_error::WriteError;
 

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use raftduck_model::catalog::CatalogOp;
 use raftduck_model::ledger::TxnId;
 use raftduck_model::meta::{DraftAction, MetaCommand, MetaReply};
 use raftduck_model::{Stamp, Table, TableId};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::Transaction;
 use crate::catalog::scope::Scope;
 use crate::catalog::{self, ChangeError};
+use crate::control::Control;
+use crate::keeper::State;
 use crate::route::{AppendError, Failure, PermanentFailure};
 use crate::view::ClusterView;
+use crate::waiter::{Party, Waiter};
 use crate::write_error::WriteError;
-
-const PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 pub(super) struct Draft {
@@ -33,10 +33,14 @@ pub(super) struct Draft {
     /// The newest view of the cluster that was asked for, and what the transaction sees of it.
     view: Option<(Arc<ClusterView>, Arc<ClusterView>)>,
     /// The tables to which it has written, and which others can read.
-    written: BTreeSet<TableId>,
+    pub written: BTreeSet<TableId>,
 }
 
 impl Draft {
+    pub(super) fn has_changes_since(&self, step: u32) -> bool {
+        self.changed >= Some(step)
+    }
+
     /// Returns the first step of all later changes.
     pub(super) fn savepoint(&mut self) -> u32 {
         self.step += u32::from(self.changed == Some(self.step));
@@ -58,35 +62,32 @@ impl Scope for Transaction {
         own
     }
 
-    fn change(&self, ops: Vec<CatalogOp>, deadline: Instant) -> BoxFuture<'_, Result<MetaReply, ChangeError>> {
+    fn change<'a>(
+        &'a self,
+        statement: &'a Arc<Waiter>,
+        ops: Vec<CatalogOp>,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<MetaReply, ChangeError>> {
         Box::pin(async move {
-            self.undo_failed(deadline).await.map_err(unchanged)?;
-            self.record(deadline).await.map_err(unchanged)?;
+            self.undo_failed(deadline).await?;
+            self.record(deadline).await?;
             let step = {
                 let mut draft = self.draft.lock();
                 draft.changed = Some(draft.step);
                 draft.step
             };
-            let held = self.held_tables();
+            let (held, control) = (self.held_tables(), self.control.with_waiter(Some(statement.clone())));
             let reply = self.send(DraftAction::Change { step, ops }, deadline).await?;
             for table in self.held_tables().into_iter().filter(|table| held.iter().all(|it| it.id != table.id)) {
-                self.wait_for_writers(&table, deadline).await.map_err(unchanged)?;
+                self.wait_for_writers(&control, &table, deadline).await?;
             }
             Ok(reply)
         })
     }
 
-    fn wait_for(&self, holder: TxnId, deadline: Instant) -> BoxFuture<'_, Result<(), ChangeError>> {
-        Box::pin(async move {
-            self.wait_in(holder, holder.home, deadline).await.map_err(unchanged)?;
-            // Its home may know more or less of the draft than the meta group.
-            timeout_at(deadline, sleep(PAUSE)).await.map_err(|_| unchanged(WriteError::Blocked { holder }))
-        })
+    fn party(&self) -> Option<Party> {
+        Self::party(self)
     }
-}
-
-fn unchanged(error: WriteError) -> ChangeError {
-    ChangeError::Transaction(error.into())
 }
 
 impl Transaction {
@@ -110,25 +111,11 @@ impl Transaction {
 
     /// Waits for the transactions that have written to a table before it was locked. Its next statements may move all
     /// values to another column or table.
-    async fn wait_for_writers(&self, table: &Table, deadline: Instant) -> Result<(), WriteError> {
+    async fn wait_for_writers(&self, control: &Control, table: &Table, deadline: Instant) -> Result<(), WriteError> {
         self.control.router.write_nothing(table, deadline).await.map_err(WriteError::Unwritten)?;
         // They may write to further partitions meanwhile.
-        while self.wait_for_intents(table.id, deadline).await? {}
+        while self.wait_for_intents(control, table.id, deadline).await? {}
         Ok(())
-    }
-
-    /// Whether another transaction has locked a table to which this one has written, and so waits for it.
-    pub(super) async fn precedes_lock(
-        &self,
-        table: TableId,
-        holder: TxnId,
-        deadline: Instant,
-    ) -> Result<bool, WriteError> {
-        if self.control.view().meta.holder(table) != Some(holder) {
-            return Ok(false);
-        }
-        let intents = self.control.router.intents(deadline).await.map_err(WriteError::Unwritten)?;
-        Ok(intents.iter().any(|(_, intent)| Some(intent.txn) == self.id() && intent.tables.contains(&table)))
     }
 
     /// Whether its home has given its draft up.
@@ -156,14 +143,14 @@ impl Transaction {
         let sent = sent.await;
         if let Err(ChangeError::Unknown | ChangeError::Unsettled(_)) = sent {
             // The command may still arrive, after those that follow it.
-            return Err(unchanged(self.abort()));
+            return Err(self.abort().into());
         }
         sent
     }
 
     /// Takes back the changes from this step on.
     pub(super) async fn roll_back_draft(&self, step: u32, deadline: Instant) -> Result<(), WriteError> {
-        if self.draft.lock().changed >= Some(step) {
+        if self.draft.lock().has_changes_since(step) {
             self.send(DraftAction::RollBack { step }, deadline).await.map_err(|_| self.abort())?;
             self.draft.lock().changed = step.checked_sub(1);
         }
@@ -192,6 +179,10 @@ impl Transaction {
     /// Waits until the draft of a transaction that was rolled back is gone. That gives its tables new versions.
     pub async fn draft_ended(&self, deadline: Instant) {
         let Some((txn, _)) = self.draft.lock().recorded else { return };
+        if *self.state.borrow() == State::RolledBack && self.control.view().meta.draft(txn).is_some() {
+            // Otherwise its home does that, a little later.
+            let _ = self.send(DraftAction::End { is_committed: false }, deadline).await;
+        }
         let mut view = self.control.watch();
         let _ = timeout_at(deadline, view.wait_for(|view| view.meta.draft(txn).is_none())).await;
     }

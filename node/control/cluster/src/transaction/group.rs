@@ -50,7 +50,7 @@ impl<'a> Insert<'a> {
             match control.insert_queues.add(table, mode, key.home, member) {
                 Place::Alone(turn) => return GroupOutcome::Alone(turn),
                 Place::First { lone, waiting } => {
-                    _ = tokio::spawn(run_rounds(control.outside(), table.id, lone, waiting))
+                    _ = tokio::spawn(run_rounds(control.with_waiter(None), table.id, lone, waiting))
                 }
                 Place::Behind => {}
             }
@@ -115,7 +115,8 @@ impl Group {
         let deadline = self.members.iter().map(|member| member.deadline).min()?;
         let transaction = Transaction::new(control, None, Some(self.home));
         let written_by = deadline.min(Instant::now() + WRITE_TIME);
-        let outcomes = transaction.append(&self.table, self.mode, self.merged_parts()?, written_by).await.ok()?;
+        let outcomes =
+            transaction.append(control, &self.table, self.mode, self.merged_parts()?, written_by).await.ok()?;
         outcomes.into_iter().try_for_each(|outcome| outcome.map(drop)).ok()?;
         let own = CommitKey::of_transaction(transaction.id()?);
         let requests = self.members.iter().map(|member| member.request).chain([own.for_rows(0)]).collect();

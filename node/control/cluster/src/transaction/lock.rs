@@ -11,17 +11,18 @@ use futures::future::BoxFuture;
 use raftduck_model::hash::body_digest;
 use raftduck_model::kv::{self, Change, Compare, Expected};
 use raftduck_model::ledger::TxnId;
-use raftduck_model::{KeyDigest, TableId};
-use raftduck_txn::Status;
+use raftduck_model::{KeyDigest, PartitionId};
+use raftduck_txn::{Claim, Resource, Status};
 use raftduck_wire::http::Consistency;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::Transaction;
-use super::keeper::State;
 use super::outcome::status;
 use crate::control::Control;
+use crate::keeper::State;
 use crate::keys::KeyReader;
+use crate::wait::Wait;
 use crate::write_error::WriteError;
 
 /// With more values in all grants of a lock, a claim becomes exclusive.
@@ -30,36 +31,6 @@ const MOST_VALUES: usize = 8 << 10;
 const MANY_GRANTS: usize = 32;
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Claim {
-    Shared,
-    /// It excludes only the claims that have one of these hashes, and exclusive ones.
-    Values(BTreeSet<u64>),
-    Exclusive,
-}
-
-impl Claim {
-    fn excludes(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Values(own), Self::Values(others)) => !own.is_disjoint(others),
-            _ => [self, other].contains(&&Self::Exclusive),
-        }
-    }
-
-    fn and(self, other: &Self) -> Self {
-        match (self, other) {
-            (Self::Values(own), Self::Values(others)) => Self::Values(&own | others),
-            (Self::Shared, Self::Shared) => Self::Shared,
-            _ => Self::Exclusive,
-        }
-    }
-
-    fn values(&self) -> usize {
-        if let Self::Values(values) = self { values.len() } else { 0 }
-    }
-}
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Grant {
@@ -73,8 +44,8 @@ pub struct LockRequest<'a> {
     pub claim: Claim,
     /// The transactions of one session do not exclude each other.
     pub session: Option<u64>,
-    /// It waits for other holders until then.
-    pub patience: Instant,
+    /// The statement that waits for other holders. Without one, it does not wait.
+    pub statement: Option<&'a Control>,
     pub deadline: Instant,
 }
 
@@ -97,7 +68,7 @@ fn add(grants: &mut Vec<Grant>, mut new: Grant) -> Result<Claim, TxnId> {
 
 impl Transaction {
     /// # Errors
-    /// [`WriteError::Blocked`] if another still holds the lock when the patience ends.
+    /// [`WriteError::Blocked`] if another holds the lock, and it does not wait or its time is up.
     pub fn lock<'a>(&'a self, request: LockRequest<'a>) -> BoxFuture<'a, Result<(), WriteError>> {
         Box::pin(async move {
             let held = self.locks.lock().get(request.name).cloned().flatten();
@@ -108,19 +79,33 @@ impl Transaction {
             // It is released even if the answer to the request is lost.
             self.locks.lock().entry(request.name.to_owned()).or_default();
             let granted = self.acquire(txn, &request).await;
-            State::end(&self.state, State::Open);
-            if let Err(WriteError::Blocked { .. }) = granted {
+            if let Err(WriteError::Blocked { .. } | WriteError::LockTimeout { .. }) = granted {
                 self.locks.lock().retain(|name, claim| name != request.name || claim.is_some());
             }
-            self.locks.lock().insert(request.name.to_owned(), Some(granted?));
+            let (name, granted) = (request.name.to_owned(), granted?);
+            let added = if granted == Claim::Exclusive { Claim::Exclusive } else { request.claim };
+            self.lock_history.lock().push((name.clone(), added));
+            self.locks.lock().insert(name, Some(granted));
             self.check_alive()
         })
     }
 
     async fn acquire(&self, txn: TxnId, request: &LockRequest<'_>) -> Result<Claim, WriteError> {
-        let LockRequest { name, session, patience, deadline, .. } = *request;
-        let (began, mut pause, mut ended) = (Instant::now(), FIRST_PAUSE, Vec::new());
+        let LockRequest { name, session, statement, deadline, .. } = *request;
+        let (partition, resource) =
+            (partition_of(&self.control, name)?, Resource::NamedLock(body_digest(name.as_bytes()).0));
+        let begin_wait = |statement| {
+            let mut wait = Wait::new(statement, self.party(), deadline);
+            wait.queue_for(partition, resource, request.claim.clone(), false);
+            wait
+        };
+        // Claims of values rarely meet, so they join the queue only once they have.
+        let mut wait = statement.filter(|_| request.claim.values() == 0).map(begin_wait);
+        let (mut pause, mut ended) = (FIRST_PAUSE, Vec::new());
         loop {
+            if let Some(wait) = &mut wait {
+                wait.for_turn().await?;
+            }
             let attempt = |grants: &mut Vec<Grant>| {
                 grants.retain(|grant| !ended.contains(&grant.txn));
                 let oldest = grants.first().filter(|_| grants.len() >= MANY_GRANTS).map(|grant| grant.txn);
@@ -138,11 +123,8 @@ impl Transaction {
                 ended.push(holder);
                 continue;
             }
-            self.check_alive()?;
-            self.check_deadlock(holder, began, deadline).await?;
-            if Instant::now() >= patience.min(deadline - 2 * LONGEST_PAUSE) {
-                return Err(WriteError::Blocked { holder });
-            }
+            let statement = statement.ok_or(WriteError::Blocked { holder })?;
+            wait.get_or_insert_with(|| begin_wait(statement)).blocked_by(holder).await?;
             sleep(pause).await;
             pause = LONGEST_PAUSE.min(pause * 2);
         }
@@ -159,15 +141,31 @@ impl Transaction {
         kept: Option<Claim>,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), WriteError>> {
-        Box::pin(async move {
-            self.locks.lock().insert(name.to_owned(), kept.clone());
-            let weaken = |grant: &mut Grant| kept.clone().map(|claim| grant.claim = claim).is_some();
-            let edit =
-                |grants: &mut Vec<Grant>| grants.retain_mut(|grant| Some(grant.txn) != self.id() || weaken(grant));
-            update(&self.control, name, deadline, edit).await?;
-            self.locks.lock().retain(|other, claim| other != name || claim.is_some());
-            Ok(())
-        })
+        self.lock_history.lock().retain(|(other, _)| other != name);
+        Box::pin(self.weaken(name, kept, deadline))
+    }
+
+    /// Gives up what it has locked after a savepoint.
+    pub(super) async fn roll_back_locks(&self, kept: usize, deadline: Instant) -> Result<(), WriteError> {
+        let names = BTreeSet::from_iter(self.lock_history.lock().iter().skip(kept).map(|(name, _)| name.clone()));
+        for name in names {
+            let earlier = (self.lock_history.lock().iter().take(kept))
+                .filter(|(other, _)| *other == name)
+                .map(|(_, claim)| claim.clone())
+                .reduce(|all, next| all.and(&next));
+            self.weaken(&name, earlier, deadline).await?;
+        }
+        self.lock_history.lock().truncate(kept);
+        Ok(())
+    }
+
+    async fn weaken(&self, name: &str, kept: Option<Claim>, deadline: Instant) -> Result<(), WriteError> {
+        self.locks.lock().insert(name.to_owned(), kept.clone());
+        let weaken = |grant: &mut Grant| kept.clone().map(|claim| grant.claim = claim).is_some();
+        let edit = |grants: &mut Vec<Grant>| grants.retain_mut(|grant| Some(grant.txn) != self.id() || weaken(grant));
+        update(&self.control, name, deadline, edit).await?;
+        self.locks.lock().retain(|other, claim| other != name || claim.is_some());
+        Ok(())
     }
 
     /// Frees the locks of a transaction that has ended. Without this, the next to want each of them does. None if it has
@@ -181,22 +179,10 @@ impl Transaction {
             if is_over { release(control, txn, names).await } else { release_if_ended(control, txn, names).await }
         })
     }
+}
 
-    /// Waits until no other transaction holds the table, or has written to it.
-    pub fn wait_until_free(&self, table: TableId, patience: Instant) -> BoxFuture<'_, Result<(), WriteError>> {
-        Box::pin(async move {
-            let intents = self.control.router.intents(self.control.deadline()).await.map_err(WriteError::Unwritten)?;
-            let writers = intents.into_iter().filter(|(_, intent)| intent.tables.contains(&table));
-            let holder = self.control.view().meta.holder(table).map(|holder| (holder.home, holder));
-            let others: Vec<_> = writers.map(|(partition, intent)| (partition, intent.txn)).chain(holder).collect();
-            for (partition, other) in others {
-                if Some(other) != self.id() {
-                    self.wait_in(other, partition, patience).await?;
-                }
-            }
-            Ok(())
-        })
-    }
+fn partition_of(control: &Control, name: &str) -> Result<PartitionId, WriteError> {
+    Ok(kv::bucket_of(name, control.view().meta.bucket_count().ok_or(WriteError::NotReady)?))
 }
 
 async fn is_open(control: &Control, txn: TxnId, deadline: Instant) -> Result<bool, WriteError> {
@@ -225,7 +211,7 @@ async fn update<T>(
     deadline: Instant,
     edit: impl Fn(&mut Vec<Grant>) -> T,
 ) -> Result<T, WriteError> {
-    let partition = kv::bucket_of(name, control.view().meta.bucket_count().ok_or(WriteError::NotReady)?);
+    let partition = partition_of(control, name)?;
     let key = Bytes::from([&kv::LOCKS, name.as_bytes()].concat());
     let _turn = control.lock_turns[body_digest(&key).0 as usize % control.lock_turns.len()].lock().await;
     loop {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::{BoxFuture, try_join};
 use raftduck_model::hash::key_digest;
 use raftduck_model::ledger::{LedgerOp, Owner, TxnId, Writer};
-use raftduck_model::{BodyDigest, Stamp, TableId};
+use raftduck_model::{BodyDigest, Feature, Stamp, TableId};
 use raftduck_txn::{Call, HomeRecord, Intent, Reply, Status, Verdict};
 use tokio::time::Instant;
 
@@ -89,7 +89,9 @@ pub fn list(control: &Control, deadline: Instant) -> BoxFuture<'_, Result<Vec<Op
 pub fn end(control: &Control, txn: TxnId, deadline: Instant) -> BoxFuture<'_, Result<bool, WriteError>> {
     Box::pin(async move {
         let Status::Open { begun, .. } = status(control, txn, deadline).await? else { return Ok(false) };
-        let call = Call::Propose { op: LedgerOp::Abandon { txn, begun, forced: true }, after: begun };
+        let has_records = control.view().meta.has(Feature::AbortRecords);
+        let op = if has_records { LedgerOp::Abort { txn } } else { LedgerOp::Abandon { txn, begun, forced: true } };
+        let call = Call::Propose { op, after: begun };
         let answer = control.router.call_ledger(txn.home, call, verdict, deadline).await;
         let is_aborted = answer.map_err(|error| WriteError::Unwritten(error.nothing_written()))? == Verdict::Aborted;
         if is_aborted {

@@ -1,29 +1,22 @@
 //! Writes the parts of a transaction, and waits for other transactions that are in their way.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use arrow::array::{RecordBatch, new_null_array};
 use arrow::error::ArrowError;
 use futures::future::BoxFuture;
 use raftduck_model::ledger::TxnId;
-use raftduck_model::{KeyDigest, PartitionId, Stamp, Table, TableId};
+use raftduck_model::{KeyDigest, PartitionId, Table};
 use raftduck_rows::{arrow_schema, batch};
-use raftduck_txn::{Call, Reply, Status};
+use raftduck_txn::Claim;
 use tokio::time::Instant;
 
-use super::Transaction;
-use super::keeper::State;
+use super::waits::wait_for_table;
+use super::{Savepoint, Transaction};
+use crate::catalog;
 use crate::control::Control;
-use crate::route::{
-    AppendError, Failure, NotWrittenReason, Part, PermanentFailure, SplitError, WriteMode, WrittenPart,
-};
+use crate::route::{AppendError, Failure, Part, PermanentFailure, SplitError, WriteMode, WrittenPart};
 use crate::write_error::WriteError;
-
-/// The most transactions in a deadlock that is found. The others end by their statements' timeouts.
-const MAX_CYCLE: usize = 64;
-/// A wait is not recorded at the home before it has lasted this long.
-const SHORT_WAIT: Duration = Duration::from_millis(400);
 
 /// Why a part was not written. A committed transaction is the cause, or the writer's own.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -64,9 +57,11 @@ impl From<Conflict> for WriteError {
 }
 
 impl Transaction {
-    /// Returns the outcome of each part. After an error, some may be written: the caller has to roll back.
+    /// Returns the outcome of each part. After an error, some may be written: the caller has to roll back. `control` is
+    /// that of the statement.
     pub fn append<'a>(
         &'a self,
+        control: &'a Control,
         table: &'a Table,
         mode: WriteMode,
         mut parts: Vec<Part>,
@@ -74,159 +69,151 @@ impl Transaction {
     ) -> BoxFuture<'a, Result<Vec<PartOutcome>, WriteError>> {
         Box::pin(async move {
             let Some(first) = parts.first() else { return Ok(Vec::new()) };
-            let (is_first_write, before) = (self.id().is_none(), self.savepoint());
-            let coordinator = self.coordinator(first.partition);
-            self.note_write(table.id);
-            let contended = parts.iter().filter(|part| !table.primary_key.is_empty() || !part.gone.is_empty());
+            let (is_first, before) = (self.id().is_none(), self.savepoint());
+            let own = self.coordinator(first.partition).lock().id();
+            let contended = parts.iter().filter(|part| part.may_conflict(table));
             self.contended_bytes.fetch_add(contended.map(Part::bytes).sum(), Ordering::Relaxed);
             let stored = table.is_provisional().then(|| to_stored_version(table, &mut parts)).transpose()?;
-            let table = stored.as_ref().unwrap_or(table);
-            let own = coordinator.lock().id();
-            'anew: loop {
-                let mut mode =
-                    WriteMode { renames: mode.renames.filter(|_| !self.bound.lock().contains(&table.id)), ..mode };
+            let (table, control) = (stored.as_ref().unwrap_or(table), &control.with_waiter(Some(control.waiter())));
+            loop {
+                self.note_write(table.id);
+                self.tables.lock().entry(table.id).or_insert(before.rows);
                 match &self.request {
                     Some(request) => Self::name_parts(request, own, &mut parts),
                     // A partition would take a part that was undone for a duplicate.
                     None => parts.iter_mut().for_each(|part| part.key = KeyDigest(rand::random())),
                 }
-                let mut outcomes: Vec<Option<PartOutcome>> = vec![None; parts.len()];
-                loop {
-                    self.check_alive()?;
-                    let is_new = is_first_write && outcomes.iter().all(Option::is_none);
-                    let left: Vec<_> =
-                        outcomes.iter_mut().zip(&parts).filter(|(outcome, _)| outcome.is_none()).collect();
-                    if left.is_empty() {
-                        self.bound.lock().extend(outcomes.iter().flatten().any(Result::is_ok).then_some(table.id));
-                        return Ok(outcomes.into_iter().flatten().collect());
-                    }
-                    let sent = left.iter().map(|(_, part)| (*part).clone()).collect();
-                    let router = self.control.router.with(mode).within(coordinator.clone());
-                    let results = router.send_each(Some(table), sent, is_new, deadline).await;
-                    let (mut failed, mut holders, mut has_conflict) = (AppendError::default(), Vec::new(), false);
-                    for ((outcome, part), result) in left.into_iter().zip(results) {
-                        let partition = part.partition;
-                        match result.written {
-                            Ok(written) => *outcome = Some(Ok(written)),
-                            Err(Failure::Final(PermanentFailure::Blocked(holder))) => holders.push((holder, partition)),
-                            Err(Failure::Final(PermanentFailure::TxnEnded)) => return Err(self.abort()),
-                            Err(failure) => match Conflict::of(partition, failure) {
-                                Ok(conflict) => *outcome = Some(Err(conflict)),
-                                Err(failure) => failed.add(partition, failure),
-                            },
-                        }
-                        has_conflict |= matches!(outcome, Some(Err(_)));
-                    }
-                    if has_conflict && self.request.is_some() {
-                        // No retry completes the request, and its other parts cannot be undone.
-                        Box::pin(self.abandon(deadline)).await?;
-                        return Ok(outcomes.into_iter().flatten().filter(Result::is_err).collect());
-                    }
-                    // The router gives up the other parts as soon as one is refused.
-                    let may_go_on = (has_conflict || !holders.is_empty()) && failed.lacks_room();
-                    if !failed.failed.is_empty() && !may_go_on {
-                        return Err(WriteError::Unwritten(failed.nothing_written()));
-                    }
-                    let Some((holder, partition)) = holders.into_iter().min_by_key(|(holder, _)| holder.number) else {
-                        continue;
-                    };
-                    if !mode.precedes_lock && Box::pin(self.precedes_lock(table.id, holder, deadline)).await? {
-                        mode.precedes_lock = true;
-                        continue;
-                    }
-                    // Two writes to the same keys often meet in opposite orders. The younger one makes room.
-                    let gives_way = holder.number < own.number
-                        && self.request.is_none()
-                        && outcomes.iter().flatten().any(Result::is_ok);
-                    if gives_way {
-                        self.roll_back_to(before, deadline).await?;
-                    }
-                    self.wait_in(holder, partition, deadline).await?;
-                    if gives_way {
-                        continue 'anew;
-                    }
+                let mode =
+                    WriteMode { renames: mode.renames.filter(|_| !self.bound.lock().contains(&table.id)), ..mode };
+                let (parts, outcomes) = (&parts[..], vec![None; parts.len()]);
+                let write =
+                    Write { transaction: self, own, control, table, mode, parts, outcomes, before, is_first, deadline };
+                if let Some(outcomes) = write.run().await? {
+                    return Ok(outcomes);
                 }
             }
         })
     }
-
-    pub(super) async fn wait_in(
-        &self,
-        holder: TxnId,
-        partition: PartitionId,
-        deadline: Instant,
-    ) -> Result<(), WriteError> {
-        let waited = self.poll(holder, partition, deadline).await;
-        State::end(&self.state, State::Open);
-        waited
-    }
-
-    async fn poll(&self, holder: TxnId, partition: PartitionId, deadline: Instant) -> Result<(), WriteError> {
-        let (began, has_left) = (Instant::now(), |reply| if let Reply::Awaited(it) = reply { Some(it) } else { None });
-        loop {
-            match self.control.router.call_ledger(partition, Call::Await(holder), has_left, deadline).await {
-                Ok(true) => return Ok(()),
-                Ok(false) => self.check_alive()?,
-                Err(_) if Instant::now() >= deadline => return Err(WriteError::Blocked { holder }),
-                Err(_) => {
-                    let failure = Failure::NotWritten(NotWrittenReason::Unanswered);
-                    return Err(WriteError::Unwritten(AppendError::of(partition, failure)));
-                }
-            }
-            self.check_deadlock(holder, began, deadline).await?;
-        }
-    }
-
-    /// Records a wait that has lasted a while, and fails if it closes a cycle.
-    pub(super) async fn check_deadlock(
-        &self,
-        holder: TxnId,
-        began: Instant,
-        deadline: Instant,
-    ) -> Result<(), WriteError> {
-        if let Some(own) = self.id().filter(|_| began.elapsed() >= SHORT_WAIT) {
-            State::end(&self.state, State::Waiting(holder));
-            if self.is_deadlock_victim(own, holder, deadline).await {
-                return Err(WriteError::Deadlock { holder });
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits for the other transactions that have written to a table so far. Returns whether there were any.
-    pub(super) async fn wait_for_intents(&self, table: TableId, deadline: Instant) -> Result<bool, WriteError> {
-        let mut intents = self.control.router.intents(deadline).await.map_err(WriteError::Unwritten)?;
-        intents.retain(|(_, intent)| intent.tables.contains(&table) && Some(intent.txn) != self.id());
-        for (partition, intent) in &intents {
-            self.wait_in(intent.txn, *partition, deadline).await?;
-        }
-        Ok(!intents.is_empty())
-    }
-
-    /// Whether the chain of waits leads back to this transaction, and it is the youngest in it.
-    async fn is_deadlock_victim(&self, own: TxnId, mut holder: TxnId, deadline: Instant) -> bool {
-        let waits_for = |reply| match reply {
-            Reply::Statuses(statuses) => match statuses.first()? {
-                Status::Open { waits_for, .. } => *waits_for,
-                _ => None,
-            },
-            _ => None,
-        };
-        for _ in 0..MAX_CYCLE {
-            if holder.number >= own.number {
-                return holder == own;
-            }
-            let call = Call::Status { txns: vec![(holder, Stamp::MAX)], closed: None };
-            let Ok(next) = self.control.router.call_ledger(holder.home, call, waits_for, deadline).await else { break };
-            holder = next;
-        }
-        false
-    }
 }
 
-/// Waits, outside of any transaction, for those that have written to a table so far.
-pub fn wait_for_writers(control: &Control, table: TableId, deadline: Instant) -> BoxFuture<'_, Result<(), WriteError>> {
-    Box::pin(async move { Transaction::new(control, None, None).wait_for_intents(table, deadline).await.map(drop) })
+/// An attempt to write some parts.
+struct Write<'a> {
+    transaction: &'a Transaction,
+    own: TxnId,
+    control: &'a Control,
+    table: &'a Table,
+    mode: WriteMode,
+    parts: &'a [Part],
+    outcomes: Vec<Option<PartOutcome>>,
+    before: Savepoint,
+    /// Whether it is the transaction's first write.
+    is_first: bool,
+    deadline: Instant,
+}
+
+/// The position of a part that has to wait, and the transaction in its way. Without one, it is behind others in the queue.
+type Blocked = (usize, Option<TxnId>);
+
+impl Write<'_> {
+    /// None if it has undone its parts.
+    async fn run(mut self) -> Result<Option<Vec<PartOutcome>>, WriteError> {
+        let Self { transaction, control, table, deadline, .. } = self;
+        while self.outcomes.contains(&None) {
+            transaction.check_alive()?;
+            let blocked = self.send().await?;
+            if transaction.is_resumed() && self.outcomes.iter().flatten().any(Result::is_err) {
+                // No retry completes the request, and its other parts cannot be undone.
+                transaction.abandon(deadline).await?;
+                return Ok(Some(self.outcomes.into_iter().flatten().filter(Result::is_err).collect()));
+            }
+            if let Some(blocked) = blocked
+                && !Box::pin(self.wait(blocked)).await?
+            {
+                return Ok(None);
+            }
+        }
+        transaction.check_alive()?;
+        if self.has_written() {
+            transaction.bound.lock().insert(table.id);
+            if self.parts.iter().all(|part| part.has_primary_keys(table)) {
+                transaction.linger(control);
+            }
+        }
+        Ok(Some(self.outcomes.into_iter().flatten().collect()))
+    }
+
+    fn has_written(&self) -> bool {
+        self.outcomes.iter().flatten().any(Result::is_ok)
+    }
+
+    /// Sends the parts that have no outcome. Returns the one with the oldest transaction in its way.
+    async fn send(&mut self) -> Result<Option<Blocked>, WriteError> {
+        let Self { transaction, control, table, parts, deadline, .. } = *self;
+        let left = Vec::from_iter((0..parts.len()).filter(|position| self.outcomes[*position].is_none()));
+        let (sent, is_new) =
+            (left.iter().map(|it| parts[*it].clone()).collect(), self.is_first && left.len() == parts.len());
+        let mode = WriteMode { waiter: self.mode.waiter.and(control.waiter().id()), ..self.mode };
+        let router = control.router.with(mode).within(transaction.coordinator(self.own.home).clone());
+        let results = router.send_each(Some(table), sent, is_new, deadline).await;
+        let (mut failed, mut blocked, mut conflicts) = (AppendError::default(), Vec::new(), Vec::new());
+        for (position, result) in left.into_iter().zip(results) {
+            let part = &parts[position];
+            match result.written {
+                Ok(written) => self.outcomes[position] = Some(Ok(written)),
+                Err(Failure::Final(PermanentFailure::Blocked(holder))) => blocked.push((position, Some(holder))),
+                Err(Failure::Final(PermanentFailure::Queued)) => blocked.push((position, None)),
+                Err(Failure::Final(PermanentFailure::TxnEnded)) => return Err(transaction.abort()),
+                Err(failure) => match Conflict::of(part.partition, failure) {
+                    Ok(conflict) => {
+                        conflicts.push((part, conflict == Conflict::Overtaken));
+                        self.outcomes[position] = Some(Err(conflict));
+                    }
+                    Err(failure) => failed.add(part.partition, failure),
+                },
+            }
+        }
+        // The router gives up the other parts as soon as one is refused.
+        let may_go_on = !conflicts.is_empty() && transaction.is_resumed()
+            || conflicts.len() + blocked.len() > 0 && failed.lacks_room();
+        if !failed.failed.is_empty() && !may_go_on {
+            return Err(WriteError::Unwritten(failed.nothing_written()));
+        }
+        for (part, is_overtaken) in conflicts {
+            if is_overtaken && mode.reads_again && blocked.is_empty() {
+                transaction.take_turn(control, table, part, deadline).await?;
+            }
+        }
+        Ok(blocked.into_iter().min_by_key(|(_, holder)| holder.map_or(u64::MAX, |holder| holder.number)))
+    }
+
+    /// Returns false if it has undone its parts.
+    async fn wait(&mut self, (position, holder): Blocked) -> Result<bool, WriteError> {
+        let Self { transaction, control, table, deadline, .. } = *self;
+        let may_be_locked = holder.is_some() && !self.mode.precedes_lock;
+        if may_be_locked && catalog::newest_view(control, deadline).await?.meta.holder(table.id) == holder {
+            self.mode.precedes_lock = transaction.has_intent_for(table.id, deadline).await?;
+            if !self.mode.precedes_lock {
+                wait_for_table(control, Some(transaction), table.id, Claim::Shared, deadline).await?;
+                if self.mode.planned_at.is_some() {
+                    return Err(WriteError::Outdated);
+                }
+            }
+            return Ok(true);
+        }
+        // Two writes to the same keys often meet in opposite orders. The younger one makes room.
+        let is_younger = holder.is_some_and(|holder| holder.number < self.own.number);
+        let gives_way = is_younger && !transaction.is_resumed() && self.has_written();
+        if gives_way {
+            transaction.roll_back_to(self.before, deadline).await?;
+        }
+        let part = &self.parts[position];
+        transaction.wait_for_rows(control, table, part, holder, deadline).await?;
+        // Nearly all transactions commit, and reading a few rows costs less than a write that fails.
+        if self.mode.reads_again && !part.gone.is_empty() && part.claimed_rows(table).is_some() {
+            self.outcomes[position] = Some(Err(Conflict::Overtaken));
+        }
+        Ok(!gives_way)
+    }
 }
 
 /// Gives the rows the columns that the table retains for a rollback. Returns the version that has these.

@@ -34,6 +34,8 @@ impl From<WriteError> for Problem {
             }
             WriteError::Blocked { .. } => Self::new(Code::StatementTimeout, error.to_string())
                 .hint("nothing was written; the table raftduck.transactions lists the open ones"),
+            WriteError::LockTimeout { .. } => Self::new(Code::Conflict, error.to_string()).with_sqlstate("55P03"),
+            WriteError::Outdated => Self::new(Code::TableDropped, error.to_string()).hint("run the transaction again"),
             WriteError::CommitUnknown { ref key } => {
                 Self::new(Code::OutcomeUnknown, error.to_string()).repeat_under(Some(key.clone()))
             }
@@ -108,12 +110,18 @@ fn refused(error: &AppendError, partition: PartitionId, reason: &PermanentFailur
         PermanentFailure::Incompatible(_) => {
             Problem::new(Code::BadValue, detail).hint("correct the rows, and send them under a new key")
         }
-        PermanentFailure::Overtaken | PermanentFailure::Moved | PermanentFailure::Blocked(_)
+        PermanentFailure::Overtaken
+        | PermanentFailure::Moved
+        | PermanentFailure::Blocked(_)
+        | PermanentFailure::Queued
             if error.may_have_rows() =>
         {
             Problem::new(Code::PartlyWritten, detail)
         }
-        PermanentFailure::Overtaken | PermanentFailure::Moved | PermanentFailure::Blocked(_) => Problem::busy(detail),
+        PermanentFailure::Overtaken
+        | PermanentFailure::Moved
+        | PermanentFailure::Blocked(_)
+        | PermanentFailure::Queued => Problem::busy(detail),
         PermanentFailure::DiskFull(_) => Problem::new(Code::DiskFull, detail)
             .hint("wait a few seconds for a store with more space to take over, or give the workers larger volumes"),
         PermanentFailure::MemoryFull(_) => Problem::new(Code::MemoryFull, detail),
@@ -164,6 +172,12 @@ fn outcomes(error: &AppendError) -> Vec<WriteOutcome> {
         groups.insert((WriteState::Written, None), written);
     }
     groups.into_iter().map(|((outcome, detail), partitions)| WriteOutcome { outcome, detail, partitions }).collect()
+}
+
+impl From<WriteError> for ChangeError {
+    fn from(error: WriteError) -> Self {
+        if let WriteError::Outdated = error { Self::Outdated } else { Self::Transaction(error.into()) }
+    }
 }
 
 impl From<SplitError> for Problem {

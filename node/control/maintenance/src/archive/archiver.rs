@@ -80,7 +80,7 @@ async fn run_until(control: Arc<Control>, stop: CancellationToken) {
 async fn take_turn(
     control: &Control,
     config: &ArchiveConfig,
-    lease: &Lease<'_>,
+    lease: &Lease,
     progress: &Arc<Progress>,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
@@ -117,7 +117,7 @@ async fn take_turn(
 struct Archiver<'a> {
     control: &'a Control,
     config: &'a ArchiveConfig,
-    lease: &'a Lease<'a>,
+    lease: &'a Lease,
     progress: &'a Arc<Progress>,
     record: ArchiveRecord,
     writer: Option<Writer>,

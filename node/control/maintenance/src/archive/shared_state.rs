@@ -46,12 +46,12 @@ async fn get(control: &Control, key: &'static [u8]) -> Result<Option<Bytes>, Err
 }
 
 /// The right to write the archive.
-pub(super) fn lease(control: &Control) -> Lease<'_> {
+pub(super) fn lease(control: &Control) -> Lease {
     Lease::new(control, PARTITION, LEASE.into())
 }
 
 /// Returns false if another gateway has the lease. Finding that out writes nothing.
-pub(super) async fn acquire(control: &Control, lease: &Lease<'_>) -> Result<bool, Error> {
+pub(super) async fn acquire(control: &Control, lease: &Lease) -> Result<bool, Error> {
     match get(control, LEASE).await? {
         None => lease.acquire().await.map_err(unsaved),
         Some(holder) if lease.is_own(&holder) => lease.renew().await.map_err(unsaved),
@@ -60,7 +60,7 @@ pub(super) async fn acquire(control: &Control, lease: &Lease<'_>) -> Result<bool
 }
 
 /// Fails unless this gateway still has the lease.
-pub(super) async fn save(lease: &Lease<'_>, record: &ArchiveRecord) -> Result<(), Error> {
+pub(super) async fn save(lease: &Lease, record: &ArchiveRecord) -> Result<(), Error> {
     let mut json = serde_json::to_vec(record).map_err(|error| Error::Encode(error.to_string()))?;
     json.resize(json.len().max(RECORD_BYTES), b' ');
     if lease.change(vec![Change { key: RECORD.into(), value: Some(json.into()) }]).await.map_err(unsaved)? {

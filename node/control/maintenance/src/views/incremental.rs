@@ -29,7 +29,7 @@ pub(super) struct Refresh<'a> {
     pub meta: &'a Meta,
     pub incremental: &'a Incremental,
     pub source: Source<'a>,
-    pub lease: &'a Lease<'a>,
+    pub lease: &'a Lease,
     pub record: &'a mut Record,
 }
 

@@ -66,14 +66,14 @@ fn has_passed(record: &Record, time: Duration) -> bool {
     record.refreshed.is_none_or(|refreshed| u128::from(clock().micros.abs_diff(refreshed)) >= time.as_micros())
 }
 
-async fn refresh(work: Execution<'_>, key: &str, lease: &Lease<'_>, is_forced: bool) -> Result<(), StatementError> {
+async fn refresh(work: Execution<'_>, key: &str, lease: &Lease, is_forced: bool) -> Result<(), StatementError> {
     // The last holder of the lease may have changed both.
     let meta = catalog::newest_view(work.control, work.asked.deadline).await?.meta.clone();
     let (view, mut record) = (meta.materialized_view(key).ok_or_else(dropped)?, Record::load(work, key).await?);
     if !is_forced && !has_passed(&record, view.interval().unwrap_or(incremental::INTERVAL)) {
         return Ok(());
     }
-    let (storage, began) = (ViewStorage { work, view }, clock().micros);
+    let (storage, began) = (ViewStorage { work, view, within: None }, clock().micros);
     let refreshed = async {
         let Some(incremental) = view.incremental() else { return complete::refresh(storage).await };
         let source = Source::of(work, &meta, incremental)?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raftduck_cluster::catalog;
+use raftduck_cluster::transaction::Transaction;
 use raftduck_legacy::WritePath;
 use raftduck_model::access::{AccessError, Rights};
 use raftduck_model::catalog::{CatalogOp, Materialization, MaterializedView, ObjectKind, QualifiedName, Storage};
@@ -17,6 +18,8 @@ use raftduck_write::dml::insert_select::{InsertSelect, table_columns};
 pub(super) struct ViewStorage<'a> {
     pub work: Execution<'a>,
     pub view: MaterializedView<'a>,
+    /// The transaction of its writes. That is never a client's, since a view stores only what is committed.
+    pub within: Option<&'a Arc<Transaction>>,
 }
 
 impl ViewStorage<'_> {
@@ -57,7 +60,10 @@ impl ViewStorage<'_> {
     pub(super) async fn delete(self, storage: Storage, condition: &str) -> Result<(), StatementError> {
         let cluster = self.work.control.view();
         let table = cluster.meta.storage(self.view, storage).ok_or_else(dropped)?;
-        WritePath::of(self.work.control).delete_where(self.work, &cluster, table, condition).await.map(drop)
+        WritePath::of(self.work.control)
+            .delete_where(self.work, &cluster, table, condition, self.within)
+            .await
+            .map(drop)
     }
 
     fn request(self) -> Result<StatementRequest, StatementError> {
@@ -65,6 +71,7 @@ impl ViewStorage<'_> {
         let path: Vec<_> = [&object.name.schema].into_iter().chain(&view.path).map(|schema| quote(schema)).collect();
         let settings = [("TimeZone", &materialization.time_zone), ("search_path", &path.join(", "))];
         let mut asked = self.work.asked.derived().with_settings(settings)?;
+        asked.call.transaction = self.within.cloned();
         let meta = self.work.control.view().meta.clone();
         let owner = meta
             .owner_rights(ObjectKind::View, &object.name)

@@ -10,11 +10,6 @@ impl StatementError {
     pub fn of_class(sqlstate: &'static str, detail: impl Into<String>) -> Self {
         Self::Final(Problem::new(Code::BadStatement, detail).with_sqlstate(sqlstate))
     }
-
-    /// For a statement that has left some of its steps in its transaction.
-    pub fn without_retry(self) -> Self {
-        Self::Final(self.into())
-    }
 }
 
 impl From<StatementError> for Problem {

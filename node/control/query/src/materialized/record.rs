@@ -57,13 +57,13 @@ impl Record {
     }
 
     /// Fails unless this gateway still has the view's lease.
-    pub async fn save(&self, lease: &Lease<'_>, view: &str) -> Result<(), StatementError> {
+    pub async fn save(&self, lease: &Lease, view: &str) -> Result<(), StatementError> {
         let value = Some(serde_json::to_vec(self).map_err(internal)?.into());
         let is_saved = lease.change(vec![Change { key: key(b'r', view), value }]).await.map_err(unsaved)?;
         is_saved.then_some(()).ok_or_else(|| StatementError::NoQuorum("the lease for the refresh has expired".into()))
     }
 
-    pub async fn delete(lease: &Lease<'_>, view: &str) -> Result<(), StatementError> {
+    pub async fn delete(lease: &Lease, view: &str) -> Result<(), StatementError> {
         lease.change(vec![Change { key: key(b'r', view), value: None }]).await.map(drop).map_err(unsaved)
     }
 
@@ -84,7 +84,7 @@ impl Record {
 }
 
 /// Takes the lease with this name, unless it has a holder. A view's lease is named by its key.
-pub async fn try_lease<'a>(work: Execution<'a>, name: &str) -> Result<Option<Lease<'a>>, StatementError> {
+pub async fn try_lease(work: Execution<'_>, name: &str) -> Result<Option<Lease>, StatementError> {
     let partitions = work.control.view().meta.bucket_count().ok_or(StatementError::NotReady)?;
     let lease = Lease::new(work.control, kv::bucket_of(name, partitions), key(b'l', name));
     Ok(lease.acquire().await.map_err(unsaved)?.then_some(lease))

@@ -93,6 +93,8 @@ fn stamp_of(
         too_old(format!("and the table keeps {} s of history", history.as_secs()))
     } else if stamp < catalog.history_since {
         too_old(format!("before the cluster had level {}, with which history begins", Feature::Transactions.level()))
+    } else if !table.is_of_changes() && catalog.table_dates.is_replaced_since(hidden_columns::stored_id(table), stamp) {
+        too_old("before the table was replaced, rewritten or restored".to_owned())
     } else {
         Ok(Some(stamp))
     }

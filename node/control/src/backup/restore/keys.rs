@@ -34,7 +34,7 @@ impl Restore<'_> {
             read(*source).await?;
         }
         for source in sources.iter().skip(record.checkpoint.partitions) {
-            self.claim.save(control).await?;
+            self.claim.save().await?;
             let keys = read(*source).await?;
             for (number, then) in transactions(&keys, partitions).into_iter().enumerate() {
                 let request = key_digest(TableId::OF_KEYS, &format!("restore\0{}/{source}/{number}", record.nonce));

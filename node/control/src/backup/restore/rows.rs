@@ -44,7 +44,7 @@ impl Restore<'_> {
                 // After a long interruption, the partitions have forgotten which parts of the last files they have.
                 let before = tables.iter().take(done).map(|table| expected(self.manifest, table)).sum();
                 self.claim.update(|record| (record.checkpoint.files, record.info.rows) = (0, before));
-                self.claim.save(self.control).await?;
+                self.claim.save().await?;
                 let name = planned.staged.qualified_name();
                 let drop = CatalogOp::Drop { kind: ObjectKind::Table, name, if_exists: true, keep_until: None };
                 retry(|| change(self.control, vec![drop.clone()])).await?;
@@ -67,7 +67,7 @@ impl Restore<'_> {
     /// Loads the files after the checkpoint. Returns the number of rows that the table has then.
     async fn load_table(&self, planned: &PlannedTable) -> Result<u64, Problem> {
         // After a cancellation, nobody would drop the schema again.
-        self.claim.save(self.control).await?;
+        self.claim.save().await?;
         let mut create = vec![
             CatalogOp::CreateSchema { name: planned.staged.schema.clone(), if_not_exists: true, expires: None },
             CatalogOp::CreateTable { table: Box::new(planned.staged.clone()), if_not_exists: true },

@@ -23,6 +23,7 @@ use raftduck_sql::token::{Token, tokens};
 use raftduck_sql::{Dialect, qualify_new, view_path};
 use raftduck_wire::http::DdlAnswer;
 
+use super::policies::follow_rename;
 use super::{altered_sequence, apply};
 use crate::alter::indexes;
 use crate::definition::is_jsonb;
@@ -186,6 +187,10 @@ impl Planner<'_> {
                     None if if_exists => Vec::new(),
                     // ALTER TABLE renames views too.
                     Some(ObjectKind::View) => vec![CatalogOp::Rename { kind: ObjectKind::View, name, to }],
+                    Some(ObjectKind::Table) => {
+                        let policies = follow_rename(meta, &name, &QualifiedName::new(name.schema.clone(), &to))?;
+                        [vec![CatalogOp::Rename { kind, name, to }], policies].concat()
+                    }
                     _ => vec![CatalogOp::Rename { kind, name, to }],
                 }
             }

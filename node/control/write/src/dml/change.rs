@@ -29,7 +29,6 @@ use self::search::Search;
 use super::blocking::compute;
 use super::returning::Returning;
 use super::spool::PIECE_BYTES;
-use super::turn::{take_turn, yield_to_retries};
 use crate::atomic::{Atomic, Extent};
 
 /// A statement that finds more rows runs its query again, and spools its changes.
@@ -73,8 +72,7 @@ struct Change<'a> {
 impl Change<'_> {
     async fn run(&mut self) -> Result<(), StatementError> {
         let Execution { asked, .. } = self.search.work;
-        let (mut turn, mut duplicate) = (None, None);
-        yield_to_retries(self.search.work, self.atomic, &self.search.table).await;
+        let mut duplicate = None;
         while let Some(conflict) = self.attempt().await? {
             // A MERGE finds the row that another transaction has inserted meanwhile.
             let may_retry = match &conflict {
@@ -94,10 +92,6 @@ impl Change<'_> {
                 self.atomic.transaction.roll_back_to(self.atomic.start, asked.deadline).await?;
                 self.returning.clear();
                 self.rows = 0;
-            }
-            // A statement that holds rows must not wait for one that may need them.
-            if turn.is_none() && self.atomic.is_alone() && self.rows == 0 {
-                turn = take_turn(self.search.work, &self.search.table).await;
             }
         }
         Ok(())
@@ -127,7 +121,8 @@ impl Change<'_> {
     /// None if there are more than [`SMALL_ROWS`], or if they take too much memory.
     async fn find_few(&mut self) -> Result<Option<Vec<RecordBatch>>, StatementError> {
         let search = &self.search;
-        let has_keys = self.by_row && search.head.filter.is_some() && !search.table.primary_key.is_empty();
+        let empties = search.deletes() && search.head.filter.is_none();
+        let has_keys = self.by_row && !empties && !search.table.primary_key.is_empty();
         let sql = search.query(self.not_own(), has_keys).await?;
         let asked = search.request_for(&sql, Some(SMALL_ROWS));
         let mut found = match gather(Execution { asked: &asked, ..search.work }, || search.view_now(), &sql.text).await
@@ -217,6 +212,7 @@ impl Change<'_> {
             keeps_keys: self.search.keeps_keys(),
             keeps_unique_keys: !self.search.may_move_rows(),
             is_indivisible: true,
+            reads_again: self.search.work.asked.snapshot == Snapshot::Newest,
             ..WriteMode::default()
         };
         let mut conflict = None;

@@ -10,9 +10,11 @@ use raftduck_cluster::catalog::{self, ChangeError};
 use raftduck_cluster::route::{AppendError, Failure, PermanentFailure};
 use raftduck_cluster::transaction::{Commit, CommitKey, Transaction};
 use raftduck_cluster::write_error::WriteError;
+use raftduck_model::access::Access;
 use raftduck_model::catalog::{CatalogOp, ObjectKind, QualifiedName};
 use raftduck_model::meta::{MetaError, MetaReply};
 use raftduck_model::{Column, Feature, SchemaVersion, Table};
+use raftduck_query::names::with_named_tables;
 use raftduck_query::{Execution, StatementError};
 use raftduck_request::meter::Stage;
 use raftduck_sql::head::{CreateTable, Existing};
@@ -156,6 +158,12 @@ impl InsertSelect<'_> {
         filling: &dyn Filling,
     ) -> Result<RowsAnswer, StatementError> {
         let Execution { control, asked, .. } = self.work;
+        let reads_old = with_named_tables(&control.view(), self.query).meta.table_named(full).is_some();
+        if reads_old && head.existing == Existing::Replace && asked.call.transaction.is_some() {
+            // Otherwise the copy would lack what others write until it takes the old table's place.
+            self.work.authorize_owner(ObjectKind::Table, full, Access::check_drop)?;
+            ddl::apply(self.work, vec![CatalogOp::Lock { table: full.clone() }], "LOCK TABLE").await?;
+        }
         let mut found = self.known_columns().await?;
         if head.aliases.len() > found.len() {
             return Err(StatementError::statement("the table names more columns than its query has"));

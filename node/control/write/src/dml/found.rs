@@ -1,5 +1,6 @@
 //! Rows that a query has found in order to change them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, StringArray};
@@ -42,8 +43,7 @@ impl FoundRows {
             let Some(first) = found.first() else { return Ok(Self { ids: Vec::new(), values, actions: None }) };
             let rows = concat_batches(first.schema_ref(), &found).map_err(internal)?;
             drop(found);
-            let ids =
-                ids(&rows).ok_or_else(|| StatementError::Internal("the rows came without their ids".to_owned()))?;
+            let ids = ids(&rows)?;
             let end =
                 rows.num_columns().min(HIDDEN_COLUMNS.len() + table.columns.len() + draft::positions(&table).count());
             if rows.num_columns() > HIDDEN_COLUMNS.len() {
@@ -56,6 +56,12 @@ impl FoundRows {
 
     pub fn id(&self, row: u32) -> Option<RowId> {
         self.ids.get(row as usize).copied().flatten()
+    }
+
+    /// Those of these ids that it lacks.
+    pub(crate) fn lacking(&self, ids: impl IntoIterator<Item = RowId>) -> Vec<RowId> {
+        let own = BTreeSet::from_iter(self.ids.iter().flatten());
+        ids.into_iter().filter(|id| !own.contains(id)).collect()
     }
 
     /// Whether a MERGE deletes the row.
@@ -81,7 +87,12 @@ impl FoundRows {
     }
 }
 
-fn ids(rows: &RecordBatch) -> Option<Vec<Option<RowId>>> {
+/// Those in the first columns.
+pub(super) fn ids(rows: &RecordBatch) -> Result<Vec<Option<RowId>>, StatementError> {
+    try_ids(rows).ok_or_else(|| StatementError::Internal("the rows came without their ids".to_owned()))
+}
+
+fn try_ids(rows: &RecordBatch) -> Option<Vec<Option<RowId>>> {
     let [partitions, entries, places, ..] = rows.columns() else { return None };
     let (partitions, places) = (partitions.as_primitive_opt::<UInt32Type>()?, places.as_primitive_opt::<UInt32Type>()?);
     let entries = entries.as_primitive_opt::<UInt64Type>()?;

@@ -71,7 +71,8 @@ impl<'a> Load<'a> {
         let parts: Vec<Part> = chunks.into_iter().map(Chunk::into).collect();
         self.work.asked.call.meter.partitions(parts.chunk_by(|one, next| one.partition == next.partition).count());
         // Leaders convert later pieces if the table is altered, which is right once the statement has begun.
-        let mode = WriteMode { if_current: !self.atomic.has_sent(), ..on_conflict.into() };
+        let continues_load = self.atomic.has_sent() && on_conflict != OnConflict::Replace;
+        let mode = WriteMode { if_current: !self.atomic.has_sent(), continues_load, ..on_conflict.into() };
         self.rows += loop {
             let before = self.atomic.transaction.savepoint();
             match self.atomic.insert(mode, parts.clone(), extent).await {

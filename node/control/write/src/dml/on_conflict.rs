@@ -29,12 +29,12 @@ use raftduck_rows::{arrow_schema, draft};
 
 use super::assignments::{Assignments, push_row};
 use super::columns::conform;
-use super::found::RowId;
+use super::deleters::KeyHolders;
+use super::found::{FoundRows, RowId};
 use super::permit::Permit;
 use super::replace::{replacement, take};
 use super::returning::Returning;
 use super::spool::PIECE_BYTES;
-use super::turn::{take_turn, yield_to_retries};
 use crate::atomic::{Atomic, Extent};
 use crate::computed::Evaluator;
 use crate::unique::{has_whole_key, with_whole_key};
@@ -60,6 +60,8 @@ pub struct Resolved {
     pub values: RecordBatch,
     /// For a new row, the row of `values` to write and the one that it replaces. Skipped rows are missing.
     pub writes: HashMap<u32, (u32, Option<RowId>)>,
+    /// For each key, the stored rows that the new ones have met.
+    met: Vec<FoundRows>,
 }
 
 impl Resolver {
@@ -115,28 +117,57 @@ impl Resolver {
         };
         let (slices, mut written) = (slices(rows, lookup::LOOKUP_BYTES), 0);
         let extent = if slices.len() > 1 { Extent::Piece } else { extent };
-        yield_to_retries(work, atomic, &self.table).await;
+        let before = atomic.transaction.savepoint();
         for rows in slices {
-            let (mut left, mut turn) = (BTreeSet::from_iter(0..rows.num_rows() as u32), None);
+            let mut left = BTreeSet::from_iter(0..rows.num_rows() as u32);
             if let Some(keys) = atomic.unique_keys() {
                 Box::pin(keys.lock(&rows)).await?;
             }
-            loop {
+            while !left.is_empty() {
                 let done = self.attempt(work, atomic, &rows, &mut left, extent).await?;
                 written += done.num_rows() as u64;
                 returning.add(&done).await;
-                if left.is_empty() {
-                    break;
-                }
-                if !atomic.follow_splits() && work.asked.snapshot != Snapshot::Newest {
-                    return Err(WriteError::Conflict.into());
-                }
-                if turn.is_none() && atomic.is_alone() && written == 0 {
-                    turn = take_turn(work, &self.table).await;
-                }
+                atomic.follow_splits();
             }
         }
+        if written == 0 && !atomic.is_alone() && self.table.has_unique_constraints() {
+            // Nobody has to wait for the keys of skipped rows.
+            atomic.transaction.roll_back_to(before, work.asked.deadline).await?;
+        }
         Ok(written)
+    }
+
+    /// Like [`Self::resolve`], once no open transaction has changed a row for which a new one is skipped. At REPEATABLE
+    /// READ, it fails if one meets a row that the snapshot lacks.
+    async fn resolve_for_good(
+        &self,
+        work: Execution<'_>,
+        atomic: &Atomic<'_>,
+        rows: &RecordBatch,
+        wanted: &BTreeSet<u32>,
+    ) -> Result<Resolved, StatementError> {
+        'again: loop {
+            let resolved = self.resolve(work, rows, wanted.iter().copied().collect()).await?;
+            let replaced = BTreeSet::from_iter(resolved.writes.values().filter_map(|(_, id)| *id));
+            for (key, FoundRows { ids, values, .. }) in self.arbiters.iter().zip(&resolved.met) {
+                let all = KeyHolders { table: &self.table, key, values, ids: ids.iter().flatten().copied().collect() };
+                let kept =
+                    KeyHolders { ids: all.ids.iter().filter(|id| !replaced.contains(id)).copied().collect(), ..all };
+                if kept.wait_for_deleter(work, &atomic.transaction).await? {
+                    continue 'again;
+                }
+                if work.asked.snapshot != Snapshot::Newest
+                    && !all.missing_in(work, work.asked.snapshot).await?.is_empty()
+                {
+                    // A split gives rows other ids.
+                    if atomic.follow_splits() {
+                        continue 'again;
+                    }
+                    return Err(WriteError::Conflict.into());
+                }
+            }
+            return Ok(resolved);
+        }
     }
 
     /// Writes the new rows that are `left`, and leaves those that have met a conflict. Returns what is written.
@@ -148,7 +179,7 @@ impl Resolver {
         left: &mut BTreeSet<u32>,
         extent: Extent,
     ) -> Result<RecordBatch, StatementError> {
-        let Resolved { values, writes } = self.resolve(work, rows, left.iter().copied().collect()).await?;
+        let Resolved { values, writes, .. } = self.resolve_for_good(work, atomic, rows, left).await?;
         left.retain(|row| writes.contains_key(row));
         let (sizes, mut by_partition) = (row_sizes(rows), BTreeMap::<PartitionId, Vec<u32>>::new());
         for (own, members) in partitions_of(rows, &self.table, atomic.spread())? {
@@ -164,7 +195,7 @@ impl Resolver {
                 groups.push(group);
             }
         }
-        let mode = WriteMode { is_indivisible: true, ..WriteMode::default() };
+        let mode = WriteMode { is_indivisible: true, reads_again: true, ..WriteMode::default() };
         let handles_primary_key = self.arbiters.contains(&self.table.primary_key_positions());
         for (group, outcome) in groups.into_iter().zip(atomic.append(mode, parts, extent).await?) {
             match outcome {
@@ -189,7 +220,9 @@ impl Resolver {
         Box::pin(async move {
             let (mut arbiters, new) = (Vec::new(), take(rows, wanted.clone())?);
             for key in &self.arbiters {
-                let stored = lookup::stored_rows(work, &self.table, key, &with_whole_key(&new, key)?).await?;
+                let stored =
+                    lookup::stored_rows_in(work, Snapshot::Newest, &self.table, key, &with_whole_key(&new, key)?)
+                        .await?;
                 arbiters.push((key, keys_of(rows, key)?, keys_of(&stored.values, key)?, stored));
             }
             // The stored row with each key, until a new row has met it or has taken the key.
@@ -210,7 +243,11 @@ impl Resolver {
                 }
             }
             let Some((key, _, _, stored)) = arbiters.first().filter(|_| self.update.is_some()) else {
-                return Ok(Resolved { values: rows.clone(), writes });
+                return Ok(Resolved {
+                    values: rows.clone(),
+                    writes,
+                    met: arbiters.into_iter().map(|it| it.3).collect(),
+                });
             };
             let old = take(&stored.values, met.values().copied())?;
             // Before the clause sees them, since its errors may quote them.
@@ -229,7 +266,8 @@ impl Resolver {
                 }
                 writes.insert(position, (row, stored.id(old)));
             }
-            Ok(Resolved { values: concat_batches(updated.schema_ref(), [rows, &updated]).map_err(internal)?, writes })
+            let values = concat_batches(updated.schema_ref(), [rows, &updated]).map_err(internal)?;
+            Ok(Resolved { values, writes, met: arbiters.into_iter().map(|it| it.3).collect() })
         })
     }
 

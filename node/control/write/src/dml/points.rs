@@ -29,7 +29,6 @@ use super::found::RowId;
 use super::on_conflict::lookup::{self, LOOKUP_BYTES};
 use super::replace::{DELETIONS_PER_ENTRY, replacement, take};
 use super::statement::WriteStatement;
-use super::turn::take_turn;
 use crate::atomic::Extent;
 use crate::computed::Evaluator;
 
@@ -103,7 +102,7 @@ impl Merge<'_> {
     async fn write(&self, rows: &RecordBatch) -> Result<(), Problem> {
         self.check_size(rows)?;
         let keys = self.keys(rows)?;
-        let (mut points, mut turn) = (points_of(&keys), None);
+        let mut points = points_of(&keys);
         while !points.is_empty() {
             if !self.work.asked.may_go_on() {
                 return Err(self.work.asked.timeout_error().into());
@@ -119,9 +118,6 @@ impl Merge<'_> {
             let written = self.append(parts).await?;
             let merged = written.iter().filter_map(|place| points.get(*place as usize));
             self.append(self.deletions(merged)?).await?;
-            if written.len() < points.len() && turn.is_none() {
-                turn = take_turn(self.work, self.table).await;
-            }
             let mut place = 0;
             points.retain_mut(|point| {
                 let is_written = written.contains(&place);
@@ -308,7 +304,8 @@ pub fn append_atomically<'a>(
         if atomic.spread().map != map {
             return Err(StatementError::CatalogChanged("a partition was split meanwhile".to_owned()).into());
         }
-        let is_written = match atomic.end(atomic.insert(WriteMode::default(), parts, Extent::Whole).await).await {
+        let mode = WriteMode { reads_again: true, ..WriteMode::default() };
+        let is_written = match atomic.end(atomic.insert(mode, parts, Extent::Whole).await).await {
             Ok(_) => true,
             Err(WriteError::Unwritten(error)) if error.has_only_conflicts() => false,
             Err(WriteError::Conflict | WriteError::Deadlock { .. } | WriteError::Aborted) => false,

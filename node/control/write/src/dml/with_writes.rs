@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::compute::concat_batches;
+use raftduck_cluster::transaction::{Claim, wait_for_table};
 use raftduck_cluster::write_error::WriteError;
 use raftduck_formats::render::type_name;
 use raftduck_model::catalog::{CatalogOp, ObjectKind, ObjectName, QualifiedName};
@@ -89,7 +90,13 @@ impl<'a> Parts<'a> {
             let work = Execution { asked, ..self.reader() };
             return open_answer(work, work.view_for(read), read).await.map(StatementOutcome::Answer);
         };
-        self.written.push(self.inside.target(&view.meta, target)?.id);
+        let table = self.inside.target(&view.meta, target)?.id;
+        if wait_for_table(self.inside.control, asked.call.transaction.as_deref(), table, Claim::Shared, asked.deadline)
+            .await?
+        {
+            return Err(WriteError::Outdated.into());
+        }
+        self.written.push(table);
         super::run(Execution { asked, ..self.inside }).await.map_err(|error| error.map_offset(|_| None))
     }
 

@@ -32,7 +32,8 @@ fn a_batch_is_one_change_or_none_even_if_it_is_repeated() {
     assert_eq!(meta, before);
     let change = Box::new(meta.command(vec![schema("r", None), schema("s", None)]).unwrap());
     for _ in 0..2 {
-        meta.apply(MetaCommand::ChangeOnce { request: Uuid::from_u128(1), since: 0, change: change.clone() }).unwrap();
+        meta.apply(MetaCommand::ChangeOnce { request: Uuid::from_u128(1), since: 0, change: change.clone(), at: None })
+            .unwrap();
         assert_eq!(meta.catalog_version, before.catalog_version + 1);
     }
 }

@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn nothing_but_the_other_tables_is_left_out() {
     let mut meta = cluster();
-    let first = MetaCommand::ChangeOnce { request: Uuid::from_u128(1), since: 0, change: Box::new(create_t()) };
+    let first =
+        MetaCommand::ChangeOnce { request: Uuid::from_u128(1), since: 0, change: Box::new(create_t()), at: None };
     meta.apply(first).unwrap();
     meta.apply(create_everywhere("d")).unwrap();
     assert_eq!(meta.with_tables(|_| true), meta);

@@ -4,7 +4,12 @@ use super::*;
 use crate::catalog::Catalog;
 
 fn once(request: u128, meta: &Meta, change: MetaCommand) -> MetaCommand {
-    MetaCommand::ChangeOnce { request: Uuid::from_u128(request), since: meta.catalog_version, change: Box::new(change) }
+    MetaCommand::ChangeOnce {
+        request: Uuid::from_u128(request),
+        since: meta.catalog_version,
+        change: Box::new(change),
+        at: None,
+    }
 }
 
 fn table(reply: MetaReply) -> Table {

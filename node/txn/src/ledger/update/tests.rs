@@ -236,3 +236,35 @@ fn a_transaction_is_refused_while_all_slots_are_taken() {
     let write = |number| partition.write_as(begin(number).send_to(HOME).0, 1).map(|row| Stamp::of_row(row).1.0);
     assert_eq!(Vec::from_iter((5000..5005).map(write)), [Some(5), Some(6), Some(9), Some(2047), None]);
 }
+
+#[test]
+fn an_aborted_transaction_never_commits_and_an_older_one_still_does() {
+    let (mut home, mut older, mut ended) = (Partition::default(), begin(1), begin(2));
+    older.observe(at(0), at(0));
+    ended.observe(at(1), at(1));
+    home.call(&renewal(&ended));
+    assert_eq!(home.apply(LedgerOp::Abort { txn: ended.id() }).1, Verdict::Aborted);
+    let abandon = LedgerOp::Abandon { txn: ended.id(), begun: at(1), forced: false };
+    assert_eq!(home.apply(abandon.clone()).1, Verdict::Aborted);
+    home.apply(LedgerOp::Forget { txns: vec![ended.id()] });
+    assert_eq!([home.call(&renewal(&ended)).1, home.call(&commit(&ended)).1], [Verdict::Aborted; 2]);
+    assert!(matches!(home.call(&commit(&older)).1, Verdict::Committed(_)));
+
+    home.time.0 += ABANDONED_AFTER.as_micros() as u64;
+    home.apply(abandon);
+    assert_eq!((home.ledger().home_records().len(), home.call(&commit(&ended)).1), (1, Verdict::Aborted));
+}
+
+#[test]
+fn a_late_release_leaves_later_writes_in_their_intent() {
+    let (mut home, mut txn) = (Partition::default(), begin(1));
+    let start = txn.savepoint();
+    home.write_as(txn.send_to(HOME).0, 1);
+    home.call(&txn.roll_back_to(start)[0].1);
+    let (_, release) = txn.release(start, vec![TABLE]).remove(0);
+    home.call(&release);
+    assert_eq!(home.ledger().intents()[0].tables, []);
+    home.write_as(txn.send_to(HOME).0, 1);
+    home.call(&release);
+    assert_eq!(home.ledger().intents()[0].tables, [TABLE]);
+}

@@ -194,7 +194,7 @@ async fn a_table_that_the_same_request_made_waits_for_all_leaders_again() {
     control.watch().wait_for(|view| view.meta.everywhere.is_some()).await.unwrap();
     let request = Uuid::from_u128(7);
     let first = Box::new(create_by(Distribution::Hash(0), "u", true));
-    store.apply(MetaCommand::ChangeOnce { request, since: u64::MAX, change: first }).unwrap();
+    store.apply(MetaCommand::ChangeOnce { request, since: u64::MAX, change: first, at: None }).unwrap();
     control.watch().wait_for(|view| view.meta.table("u").is_some()).await.unwrap();
     let again = change(
         &control,

@@ -15,6 +15,7 @@ use raftduck_query::error::internal;
 use raftduck_query::gather::{next_rows, reserve};
 use raftduck_query::names::with_named_tables;
 use raftduck_query::remote::{self, Holdings, QuarantineHandle, StoreQuery, StoreRefusal};
+use raftduck_query::request::Snapshot;
 use raftduck_query::ship::local::{encode_local, local_table};
 use raftduck_query::{Execution, StatementError, StatementRequest, hidden_columns};
 use raftduck_rows::arrow_schema;
@@ -40,6 +41,18 @@ pub(crate) async fn stored_rows(
     rows: &RecordBatch,
 ) -> Result<FoundRows, StatementError> {
     rows_with_keys(work, table, key, rows.project(key).map_err(internal)?).await
+}
+
+/// The same in another snapshot than the statement's.
+pub(crate) async fn stored_rows_in(
+    work: Execution<'_>,
+    snapshot: Snapshot,
+    table: &Arc<Table>,
+    key: &[usize],
+    rows: &RecordBatch,
+) -> Result<FoundRows, StatementError> {
+    let asked = &StatementRequest { snapshot, ..work.asked.clone() };
+    stored_rows(Execution { asked, ..work }, table, key, rows).await
 }
 
 /// The same for `keys` that have only these columns.

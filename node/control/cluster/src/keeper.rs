@@ -5,23 +5,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftduck_model::Stamp;
 use raftduck_model::ledger::{LedgerOp, Owner, TxnId};
-use raftduck_txn::{ABANDONED_AFTER, Call, Coordinator, Verdict};
+use raftduck_model::{PartitionId, Stamp};
+use raftduck_txn::{ABANDONED_AFTER, Call, Coordinator, Reply, Verdict};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::verdict;
 use crate::route::{AppendError, Router};
 
 /// A shorter transaction costs its home one entry. From its first renewal on, it is listed and can be ended.
 const FIRST_RENEWAL: Duration = Duration::from_secs(1);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// A transaction is rolled back this long after its first write.
-pub(super) const MAX_AGE: Duration = Duration::from_secs(12 * 60 * 60);
+pub(crate) const MAX_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum State {
+pub(crate) enum State {
     #[default]
     Open,
     /// Open, and it has waited for this transaction for a while.
@@ -33,12 +32,12 @@ pub(super) enum State {
 }
 
 impl State {
-    pub(super) fn has_ended(self) -> bool {
+    pub(crate) fn has_ended(self) -> bool {
         !matches!(self, Self::Open | Self::Waiting(_))
     }
 
     /// Changes the state of a transaction that is open, and returns whether it was.
-    pub(super) fn end(state: &watch::Sender<Self>, next: Self) -> bool {
+    pub(crate) fn end(state: &watch::Sender<Self>, next: Self) -> bool {
         let mut was_open = false;
         state.send_if_modified(|state| {
             was_open = !state.has_ended();
@@ -48,7 +47,24 @@ impl State {
     }
 }
 
-pub(super) struct Keeper {
+/// A transaction as a node of the graph of waits.
+#[derive(Clone)]
+pub struct Party {
+    pub(crate) id: TxnId,
+    pub(crate) state: watch::Sender<State>,
+}
+
+impl Party {
+    /// For a statement that waits before it has a transaction. It lasts until its state is [`State::RolledBack`].
+    pub(crate) fn stand_in(router: Router, owner: Owner, home: PartitionId) -> Self {
+        let (id, state) = (new_id(home, false), watch::Sender::default());
+        let (coordinator, has_record) = (Arc::new(Mutex::new(Coordinator::new(id))), Arc::default());
+        tokio::spawn(Keeper { router, coordinator, owner, state: state.clone(), has_record, cleans_up: true }.run());
+        Self { id, state }
+    }
+}
+
+pub(crate) struct Keeper {
     pub router: Router,
     pub coordinator: Arc<Mutex<Coordinator>>,
     pub owner: Owner,
@@ -59,7 +75,7 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    pub(super) async fn run(self) {
+    pub(crate) async fn run(self) {
         let mut ended = self.state.subscribe();
         let is_over = |state: &State| matches!(state, State::Left | State::RolledBack);
         tokio::select! {
@@ -96,7 +112,7 @@ impl Keeper {
     }
 
     /// Tells the home that the transaction is alive.
-    pub(super) async fn renew(&self, waits_for: Option<TxnId>, deadline: Instant) -> Result<Verdict, AppendError> {
+    pub(crate) async fn renew(&self, waits_for: Option<TxnId>, deadline: Instant) -> Result<Verdict, AppendError> {
         let Self { router, coordinator, owner, has_record, .. } = self;
         let home = coordinator.lock().id().home;
         loop {
@@ -112,4 +128,15 @@ impl Keeper {
             coordinator.lock().observe(stamp, stamp);
         }
     }
+}
+
+pub(crate) fn verdict(reply: Reply) -> Option<Verdict> {
+    if let Reply::Verdict(verdict) = reply { Some(verdict) } else { None }
+}
+
+/// The number begins with the time in milliseconds, which wraps after 50 days. It only decides who gives way.
+/// Its lowest bit is `is_named`.
+pub(crate) fn new_id(home: PartitionId, is_named: bool) -> TxnId {
+    let millis = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    TxnId { home, number: millis << u32::BITS | u64::from(rand::random::<u32>() << 1) | u64::from(is_named) }
 }

@@ -1,0 +1,64 @@
+//! Waits for a transaction that has deleted or updated a row whose key a statement has found taken.
+//!
+//! Partitions notice such a transaction only for rows that a statement writes. But a row that makes it fail, or skip its
+//! own, may be about to go too.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use raftduck_cluster::transaction::Transaction;
+use raftduck_model::Table;
+use raftduck_query::request::Snapshot;
+use raftduck_query::{Execution, StatementError};
+
+use super::found::RowId;
+use super::on_conflict::lookup::stored_rows_in;
+
+/// Stored rows that were found by the columns at the positions `key`.
+pub(crate) struct KeyHolders<'a> {
+    pub table: &'a Arc<Table>,
+    pub key: &'a [usize],
+    /// Their values, and perhaps those of others.
+    pub values: &'a RecordBatch,
+    pub ids: Vec<RowId>,
+}
+
+impl KeyHolders<'_> {
+    /// Returns whether some of them may be gone now, so that the statement has to look again.
+    pub(crate) async fn wait_for_deleter(
+        mut self,
+        work: Execution<'_>,
+        own: &Transaction,
+    ) -> Result<bool, StatementError> {
+        if self.ids.is_empty() {
+            return Ok(false);
+        }
+        let mut writers = own.other_writers(self.table.id, work.asked.deadline).await?;
+        writers.retain(|(_, partition)| self.ids.iter().any(|id| id.partition == *partition));
+        if writers.is_empty() {
+            return Ok(false);
+        }
+        // One query tells whether any of them has deleted one, which is rare.
+        self.ids = self.missing_in(work, Snapshot::Uncommitted).await?;
+        writers.retain(|(_, partition)| self.ids.iter().any(|id| id.partition == *partition));
+        for writer in BTreeMap::from_iter(writers).into_keys() {
+            let Some(row) = self.missing_in(work, Snapshot::Of(writer)).await?.pop() else { continue };
+            // If its deletion has committed meanwhile, it is missing for every writer.
+            if self.missing_in(work, Snapshot::Newest).await?.is_empty() {
+                own.wait_for_intent(work.control, writer, row.partition, work.asked.deadline).await?;
+            }
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    pub(crate) async fn missing_in(
+        &self,
+        work: Execution<'_>,
+        snapshot: Snapshot,
+    ) -> Result<Vec<RowId>, StatementError> {
+        let found = Box::pin(stored_rows_in(work, snapshot, self.table, self.key, self.values)).await?;
+        Ok(found.lacking(self.ids.iter().copied()))
+    }
+}
