@@ -59,7 +59,7 @@ pub struct Table {
     pub time_travel: Option<TimeTravel>,
     /// Only for the stored result of a materialized view.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub lineage: Lineage,
+    pub lineage: Option<Box<Lineage>>,
 }
 
 /// The tables from which a stored result has rows, and which its view's query no longer names.

@@ -320,9 +320,11 @@ def test_the_end_of_a_young_lock_holder_aborts_no_stranger(space, case):
 @table_of(allowed=[3, 200, "(3)"], forbidden=[4, 403, "no rows"])
 def test_an_upload_that_waited_obeys_a_new_policy(testbed, space, case):
     key, status, stored = case
+    # Over HTTP, the usual password would count as the admin's token.
+    testbed.sql(f"ALTER USER {space.guest} PASSWORD 'own-{SECRET}'")
 
     def upload():
-        login = b64encode(f"{space.guest}:{SECRET}".encode()).decode()
+        login = b64encode(f"{space.guest}:own-{SECRET}".encode()).decode()
         headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json", "Connection": "close"}
         connection = HTTPConnection("127.0.0.1", testbed.cluster.gateways[1].port, timeout=3 * PATIENCE)
         connection.request("POST", f"/v1/tables/{space.schema}.t/rows", json.dumps([{"id": key, "v": 0}]), headers)

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::access::{Privileges, Rights, RowTest, Securable};
 use crate::catalog::{Catalog, Definition, MaterializedView, Object, QualifiedName, Storage};
 use crate::ids::TableId;
-use crate::table::{Lineage, Table};
+use crate::table::{Lineage, Table, is_default};
 
 impl Catalog {
     /// Whether a former source keeps `reader` from some of a stored result, or the view's `owner` from all of it.
@@ -19,7 +19,7 @@ impl Catalog {
                 || self.access.check_columns(owner, &on, Privileges::SELECT, []).is_err()
         };
         let is_exempt = reader.bypasses_policies || reader.is_admin();
-        stored.lineage.has_lost_policies && !is_exempt || stored.lineage.sources.iter().any(guards)
+        stored.lineage.as_ref().is_some_and(|it| it.has_lost_policies && !is_exempt || it.sources.iter().any(guards))
     }
 
     /// Call it after a batch that has vacated names.
@@ -27,10 +27,11 @@ impl Catalog {
         for view in before.materialized_views().filter(|view| view.incremental().is_none()) {
             let (named_before, named) = (before.tables_named_by(view), self.tables_named_by(view));
             for stored in [Storage::Rows, Storage::NextRows].into_iter().filter_map(|it| before.storage(view, it)) {
-                let mut lineage = Lineage { sources: Vec::new(), ..stored.lineage };
+                let earlier = stored.lineage.clone().unwrap_or_default();
+                let mut lineage = Lineage { sources: Vec::new(), ..*earlier };
                 for old in before.tables.values() {
                     let name = old.qualified_name();
-                    let is_former = stored.lineage.sources.contains(&name);
+                    let is_former = earlier.sources.contains(&name);
                     if !is_former && !named_before.contains(&old.id) {
                         continue;
                     }
@@ -43,6 +44,7 @@ impl Catalog {
                         }
                     }
                 }
+                let lineage = (!is_default(&lineage)).then(|| Box::new(lineage));
                 self.tables.entry(stored.id).and_modify(|stored| stored.lineage = lineage);
             }
         }

@@ -89,7 +89,7 @@ impl Table {
             && is_default(history)
             && *renames == 0
             && time_travel.is_none()
-            && is_default(lineage)
+            && lineage.is_none()
             && columns.iter().all(Column::is_compact)
     }
 

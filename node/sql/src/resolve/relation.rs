@@ -225,7 +225,7 @@ impl<'a, E: Environment> Resolver<'a, E> {
                 // A view around this one has stored the same rows.
                 self.filtered_tables += usize::from(is_guarded);
                 let may_guard = self.readers.iter().any(|reader| !reader.is_admin())
-                    && self.catalog.tables.values().any(|table| table.lineage.has_lost_policies);
+                    && self.catalog.tables.values().any(|table| table.lineage.is_some());
                 (is_guarded, may_guard || access.acls.keys().any(is_filtered))
             }
         };
