@@ -7,7 +7,8 @@ use crate::run::{CommandLine, build_programs, cargo, triple};
 /// The command that runs the ignored tests with `filter` in their name.
 pub(crate) fn tests(filter: &str) -> Result<CommandLine> {
     build_programs()?;
-    let test = ["test", "--release", "--workspace", "--test=suite", "--test=alone"];
+    let test =
+        ["test", "--release", "--package=raftduck-engine", "--package=raftduck-tests", "--test=suite", "--test=alone"];
     let command = || cargo(test).args(["--", "--ignored", filter]);
     // Cargo succeeds if nothing matches.
     let listed = command().args(["--list"]).output()?;

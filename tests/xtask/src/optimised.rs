@@ -37,12 +37,16 @@ impl TestProgram {
 pub(crate) fn run() -> Result<()> {
     build_programs()?;
     for (program, names) in marked_tests()? {
-        // Cargo succeeds if nothing matches.
+        // Cargo succeeds if nothing matches, or if all that does is ignored.
         let listed = program.command().args(["--", "--list"]).output()?;
+        let mut run = program.command().args(["--", "--exact", "--include-ignored"]);
         for name in &names {
-            ensure!(listed.contains(&format!("{name}: test")), "{program:?} has no test {name}");
+            let paths = listed.lines().filter_map(|line| line.strip_suffix(": test"));
+            let paths = Vec::from_iter(paths.filter(|path| path.rsplit("::").next() == Some(name)));
+            ensure!(!paths.is_empty(), "{program:?} has no test {name}");
+            run = run.args(paths);
         }
-        program.command().args(["--"]).args(&names).run()?;
+        run.run()?;
     }
     Ok(())
 }

@@ -105,8 +105,8 @@ async fn every_call_answers_as_it_always_has() {
     transcript.call(0, Method::POST, &store(1, "restart-permit"), None).await;
     transcript.call(1, Method::POST, &store(2, "restart-permit"), None).await;
     transcript.call(2, Method::DELETE, &store(1, "restart-permit"), None).await;
-    transcript.call(0, Method::POST, "finalise", Some(json!({"level": 9}))).await;
-    transcript.call(0, Method::POST, "finalise", Some(json!({"level": 11}))).await;
+    transcript.call(0, Method::POST, "finalise", Some(json!({"level": 10}))).await;
+    transcript.call(0, Method::POST, "finalise", Some(json!({"level": 12}))).await;
     let text = transcript.text.trim_end();
     assert!(text == include_str!("../golden/admin.txt").trim_end(), "{text}");
 }
