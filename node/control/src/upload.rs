@@ -134,7 +134,7 @@ impl Upload<'_> {
         self.write_with(None, name, &Options { on_conflict, ..Options::default() }, target).await
     }
 
-    /// Writes the rows to `target`, the table of this name, which is asked again if this gateway's catalog turns out to be outdated.
+    /// Writes the rows to the table of this name. `target` is asked for it again if the catalog turns out to be outdated.
     async fn write_with<F>(
         &self,
         within: Option<&Arc<Transaction>>,

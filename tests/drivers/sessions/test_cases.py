@@ -81,6 +81,12 @@ CASES = {
         b: UPDATE t SET v = 21 WHERE id = 2
         a: SELECT x.v FROM t x ORDER BY id LIMIT 1 FOR UPDATE -> (10)
         a: SELECT id FROM t WHERE t.id = 2 FOR UPDATE -> 40001""",
+    "an insert that waited comes before the next lock": """a: CREATE TABLE t (id int)
+        a: BEGIN; LOCK TABLE t
+        b: BEGIN; INSERT INTO t VALUES (1); COMMIT -> waits
+        c: BEGIN; LOCK TABLE t; SELECT * FROM t -> waits
+        a: COMMIT
+        c: -> (1)""",
     "a shorter history that is rolled back deletes none": f"""{TABLE}; ALTER TABLE t SET (history = '7 days')
         mark:
         a: DELETE FROM t

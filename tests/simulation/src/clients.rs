@@ -428,12 +428,12 @@ impl Clients {
         if from < LEVEL {
             sleep(self.random.up_to(MAX_UPGRADE_TIME)).await;
         }
-for to in from..=LEVEL {
-let raise = MetaCommand::RaiseLevel { to, at: None };
-while !self.is_finishing() && self.gateway().command(&raise).await.is_err() {
-sleep(PAUSE).await;
-}
-}
+        for to in from..=LEVEL {
+            let raise = MetaCommand::RaiseLevel { to, at: None };
+            while !self.is_finishing() && self.gateway().command(&raise).await.is_err() {
+                sleep(PAUSE).await;
+            }
+        }
         let change = TableChange::SetOptions([("history".to_owned(), Some("2 seconds".to_owned()))].into());
         let ops = vec![CatalogOp::AlterTable { table: table.qualified_name(), change }];
         if !self.is_finishing()
@@ -456,7 +456,8 @@ sleep(PAUSE).await;
     /// Changes the catalog once, even if the command arrives several times.
     async fn change_catalog(&self, change: MetaCommand) -> anyhow::Result<MetaReply> {
         let (gateway, request) = (self.gateway(), Uuid::from_u128(self.number().into()));
-        let command = MetaCommand::ChangeOnce { request, since: gateway.catalog_version(), change: Box::new(change), at: None };
+        let command =
+            MetaCommand::ChangeOnce { request, since: gateway.catalog_version(), change: Box::new(change), at: None };
         Ok(gateway.command(&command).await?)
     }
 

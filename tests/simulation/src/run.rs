@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, anyhow};
 use raftduck_model::meta::{LEVEL, Meta, PartitionState, Replica};
 use raftduck_model::placement::{StoreObservations, plan};
-use raftduck_model::{GroupId, LogIndex, ReplicaId, StoreId, Feature};
+use raftduck_model::{Feature, GroupId, LogIndex, ReplicaId, StoreId};
 use raftduck_replica::{Member, RowStore};
 use raftduck_txn::HomeRecord;
 use tempfile::TempDir;

@@ -35,7 +35,7 @@ pub mod temporary;
 
 pub(crate) use change::submit;
 pub use change::{change, change_verbatim};
-pub use error::ChangeError;
+pub use error::{CatalogUnavailable, ChangeError};
 pub use sequences::next_values;
 
 /// The timeout of a call to a store. The store may need a quarter of a second to learn the catalog, and as long to ask
@@ -49,16 +49,6 @@ const SHORT_PATIENCE: Duration = Duration::from_millis(500);
 pub(crate) const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before the stores are asked again.
 const PAUSE: Duration = Duration::from_millis(25);
-
-/// Why this gateway cannot know the newest catalog.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum CatalogUnavailable {
-    #[error("this gateway knows of no cluster yet")]
-    NoCluster,
-    /// No partition's leader answered, or this gateway did not receive the leader's catalog in time.
-    #[error("the newest definitions of the tables did not come in time: a majority of a partition's stores must be up")]
-    Late,
-}
 
 /// Whether an error may only mean that this gateway's catalog is out of date.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -25,7 +25,7 @@ use crate::write_error::WriteError;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A statement that has got its turn keeps it for this time.
 const TURN_TIME: Duration = Duration::from_secs(2);
-/// A cycle has to last so long. Meanwhile, another of its members may break it without an error.
+/// A cycle is a deadlock after this time. Meanwhile, another of its members may break it without an error.
 const DEADLOCK_TIME: Duration = Duration::from_millis(900);
 /// The most transactions in a deadlock that is found. The others end by their statements' timeouts.
 const MAX_CYCLE: usize = 64;

@@ -94,7 +94,7 @@ impl Waiter {
         self.state.lock().queues.get_or_insert_with(|| (router.clone(), BTreeSet::new())).1.insert(partition);
     }
 
-    pub(crate) fn has_places(&self) -> bool {
+    pub fn has_places(&self) -> bool {
         self.state.lock().queues.is_some()
     }
 

@@ -3,7 +3,7 @@
 use raftduck_model::ledger::TxnId;
 use raftduck_request::problem::Problem;
 
-use crate::catalog::{CatalogUnavailable, ChangeError};
+use crate::catalog::error::{CatalogUnavailable, ChangeError};
 use crate::route::{AppendError, SplitError};
 
 mod problem;

@@ -165,10 +165,12 @@ impl Session {
             }
             let returned = Box::pin(held::returned(control, statements, asked, &table, &rows)).await?;
             let answer = asked.rows_answer(&table, rows.num_rows() as u64, false);
-            return self
-                .insert(table, rows, key)
-                .await
-                .map(|()| returned.map_or(StatementOutcome::Written(answer), StatementOutcome::Answer));
+            self.insert(table, rows, key).await?;
+            if control.waiter().has_places() {
+                // Held rows would miss its turn, and come after the next to lock the table.
+                self.store_early(key).await?;
+            }
+            return Ok(returned.map_or(StatementOutcome::Written(answer), StatementOutcome::Answer));
         }
         self.store_early(key).await?;
         if is_atomic {

@@ -1,4 +1,4 @@
-//! Why a change of the catalog has failed.
+//! Why the catalog could not be changed or read.
 
 use std::collections::BTreeSet;
 
@@ -39,4 +39,14 @@ pub enum ChangeError {
 
 fn list(partitions: &BTreeSet<PartitionId>) -> String {
     partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// Why this gateway cannot know the newest catalog.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum CatalogUnavailable {
+    #[error("this gateway knows of no cluster yet")]
+    NoCluster,
+    /// No partition's leader answered, or this gateway did not receive the leader's catalog in time.
+    #[error("the newest definitions of the tables did not come in time: a majority of a partition's stores must be up")]
+    Late,
 }

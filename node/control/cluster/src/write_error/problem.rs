@@ -9,7 +9,7 @@ use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{WriteOutcome, WriteState};
 
 use super::WriteError;
-use crate::catalog::ChangeError;
+use crate::catalog::error::ChangeError;
 use crate::route::{AppendError, Failure, NotWrittenReason, PermanentFailure, SplitError};
 
 impl From<WriteError> for Problem {
