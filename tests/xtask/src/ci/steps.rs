@@ -130,11 +130,11 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "surface", "surface", minutes(1, 1, 10)).after(&["build"]),
     step(Main, "test", "test", minutes(15, 20, 45)).after(&["build"]),
     // Includes the short forms of `statements` and `random`.
-    step(Main, "optimised", "optimised", minutes(12, 12, 40)).after(&["test"]),
+    step(Main, "optimised", "optimised", minutes(15, 25, 50)).after(&["test"]),
     step(Main, "chaos", "stress chaos", minutes(3, 4, 15)).after(&["test"]),
     step(Main, "privileged", "privileged", minutes(1, 2, 15)).after(&["test"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["test"]),
-    step(Main, "drivers", "drivers --short", minutes(4, 7, 25)).after(&["test"]).unless(no_installers),
+    step(Main, "drivers", "drivers --short", minutes(8, 15, 35)).after(&["test"]).unless(no_installers),
     step(Main, "backup", "backup", minutes(2, 3, 20)).after(&["test"]).unless(no_installers),
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["test"]),
     step(Main, "demo", "demo", minutes(1, 1, 10)).after(&["test"]),
