@@ -114,7 +114,6 @@ fn fits(wanted: &str, line: &str) -> bool {
 }
 
 #[test]
-#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn only_the_placeholder_matches_any_text() {
     assert!(fits("3 rows ([..] ms)", "3 rows (1.2 ms)") && fits("[..]", "") && fits("a", "a"));
     assert!(!fits("3 rows ([..] ms)", "4 rows (1.2 ms)") && !fits("a", "ab") && !fits("[..]b", "a"));

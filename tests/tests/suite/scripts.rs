@@ -28,7 +28,6 @@ fn scripts() -> Result<Vec<PathBuf>> {
 
 /// PostgreSQL's text format has `t` for `true`, and `1` for the DOUBLE `1.0`.
 #[allow(clippy::ptr_arg, reason = "the signature is sqllogictest's")]
-#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn as_postgres(line: &String) -> String {
     let words = line.split_whitespace().map(|word| match word {
         "true" => "t",

@@ -36,6 +36,7 @@ impl TestProgram {
 
 pub(crate) fn run() -> Result<()> {
     build_programs()?;
+    let mut failed = Vec::new();
     for (program, names) in marked_tests()? {
         // Cargo succeeds if nothing matches, or if all that does is ignored.
         let listed = program.command().args(["--", "--list"]).output()?;
@@ -46,8 +47,11 @@ pub(crate) fn run() -> Result<()> {
             ensure!(!paths.is_empty(), "{program:?} has no test {name}");
             run = run.args(paths);
         }
-        run.run()?;
+        if run.run().is_err() {
+            failed.push(format!("{} {}", program.package.display(), program.target));
+        }
     }
+    ensure!(failed.is_empty(), "tests failed in {}", failed.join(", "));
     Ok(())
 }
 
