@@ -4,7 +4,8 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from functools import partial
+from itertools import groupby
+from threading import Lock
 
 from history_model import History
 from interleavings import Interleavings
@@ -14,6 +15,39 @@ from timeline import run_together
 from workspace import Workspace
 
 MODELS = {model.__name__: model for model in (History, Retention)}
+PROGRESS_SECONDS = 30
+
+
+def ranges(seeds):
+    """In the form that `explore.py` takes, such as 1..7,9."""
+    runs = ([seed for _, seed in run] for _, run in groupby(enumerate(sorted(seeds)), lambda it: it[1] - it[0]))
+    return ",".join(f"{run[0]}..{run[-1]}" if run[1:] else str(run[0]) for run in runs)
+
+
+class Progress:
+    """Prints the seeds that have passed: now and then, and at any end."""
+
+    def __init__(self, title):
+        self.title, self.passed, self.lock = title, [], Lock()
+        self.began = self.printed = time.monotonic()
+
+    def add(self, seed):
+        with self.lock:
+            self.passed.append(seed)
+            if time.monotonic() > self.printed + PROGRESS_SECONDS:
+                self.print()
+
+    def print(self):
+        self.printed = time.monotonic()
+        count, seconds = len(self.passed), self.printed - self.began
+        print(f"-- {count} {self.title} passed in {seconds:.0f} s: {ranges(self.passed)}", flush=True)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        if self.passed:
+            self.print()
 
 
 class Campaign:
@@ -21,14 +55,12 @@ class Campaign:
         self.testbed, self.postgres, self.jobs, self.shrink_seconds = testbed, postgres, jobs, shrink_seconds
         self.failed = []
 
-    def report(self, title, failure, run_script, run_again=None):
-        # An outage that the script itself causes comes back.
-        if failure and failure.is_outage and run_again:
-            print(f"-- {title} runs again after the error {failure.error}", flush=True)
-            failure = run_again()
+    def report(self, title, failure, run_script):
+        """Returns whether the script has passed."""
         if failure:
             self.failed.append(title)
             print(f"-- {title}\n{shrink(failure, run_script, self.shrink_seconds)}\n", flush=True)
+        return not failure
 
     @contextmanager
     def runner(self):
@@ -42,16 +74,14 @@ class Campaign:
         def job(_):
             with self.runner() as runner:
                 for seed in remaining:
-                    run = partial(runner.run_seed, seed)
-                    self.report(f"interleaving {seed}", run(), runner.run_script, run)
+                    if self.report(f"interleaving {seed}", runner.run_seed(seed), runner.run_script):
+                        progress.add(seed)
                     runner.counts["interleavings"] += 1
-                    if seed % 500 == 0:
-                        print(f"-- reached seed {seed}", flush=True)
                     if time.monotonic() > deadline:
                         break
                 return runner.counts, Counter({reason.name: n for reason, n in runner.oracle.dropped.items()})
 
-        with ThreadPoolExecutor(self.jobs) as pool:
+        with Progress("interleavings") as progress, ThreadPoolExecutor(self.jobs) as pool:
             try:
                 results = list(pool.map(job, range(min(self.jobs, len(seeds)))))
             finally:
@@ -62,11 +92,13 @@ class Campaign:
 
     def timelines(self, seeds, episodes=2):
         models = list(MODELS.values())
-        for start in range(0, len(seeds), self.jobs):
-            batch = seeds[start : start + self.jobs]
-            scripts = [models[seed % len(models)].generate(seed, episodes) for seed in batch]
-            for seed, script, failure in zip(batch, scripts, run_together(self.testbed, MODELS, scripts)):
-                self.report(f"timeline {seed}", failure, self.run_timeline, partial(self.run_timeline, script))
+        with Progress("timelines") as progress:
+            for start in range(0, len(seeds), self.jobs):
+                batch = seeds[start : start + self.jobs]
+                scripts = [models[seed % len(models)].generate(seed, episodes) for seed in batch]
+                for seed, failure in zip(batch, run_together(self.testbed, MODELS, scripts)):
+                    if self.report(f"timeline {seed}", failure, self.run_timeline):
+                        progress.add(seed)
 
     def run_timeline(self, script):
         return run_together(self.testbed, MODELS, [script])[0] if script and script[0] in MODELS else None

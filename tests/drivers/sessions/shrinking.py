@@ -7,13 +7,8 @@ class Failure(Exception):
     def __init__(self, kind, step, expected, actual):
         super().__init__()
         # Shrinking keeps the kind, so that it does not drift to another fault.
-        self.kind, self.script, self.error = kind, [], getattr(actual, "error", None)
+        self.kind, self.script = kind, []
         self.report = [f"-- at        {step}", f"-- expected  {expected}", f"-- got       {actual}"]
-
-    @property
-    def is_outage(self):
-        """Whether partitions did not answer in time, as may happen on an overloaded machine."""
-        return self.error in ("58000", "40003")
 
     def __str__(self):
         return "\n".join(self.script + self.report)
