@@ -31,7 +31,7 @@ pub use raftduck_cluster::testkit;
 pub use raftduck_cluster::{catalog, keys, metrics, view};
 pub use raftduck_maintenance::archive;
 pub use raftduck_model::catalog::DatabaseName;
-pub use raftduck_query::{Options, Params, Statement, StatementOutcome as Outcome, table_bytes};
+pub use raftduck_query::{Options, Params, Statement, StatementOutcome as Outcome, Translator, table_bytes};
 pub use raftduck_request::answer::Answer;
 pub use raftduck_request::caller::{Bearer, Caller, Role};
 pub use raftduck_request::config::{ArchiveConfig, ConnectionSettings, ControlConfig, Limits, SpillConfig, TlsFiles};

@@ -131,6 +131,9 @@ impl Session {
             }
             self.confirm_rights().await?;
             let (gateway, asked) = (self.gateway(), self.request(statement, Params::default(), &Options::default())?);
+            if declared.contains(&None) {
+                Box::pin(self.wait_for_new_columns(&asked)).await?;
+            }
             let control = self.control();
             let work = statement::describe(&control, &gateway.statements, &asked, statement, declared);
             Ok(asked.call().cancelled.run_until_cancelled(work).await.unwrap_or(Err(StatementError::Cancelled))?)
@@ -148,9 +151,12 @@ impl Session {
         options: Options,
     ) -> BoxFuture<'a, Result<StatementOutcome, Problem>> {
         Box::pin(async move {
+            let (arrived, timeout) = (options.meter.arrived(), self.0.state.lock().settings().statement_timeout());
             let outcome = self.or_fail(self.run(statement, params, options)).await;
             self.settle_changes().await;
-            outcome
+            // A short timeout also ends calls to healthy leaders.
+            let is_late = || timeout.is_some_and(|timeout| arrived.elapsed() >= timeout);
+            outcome.map_err(|it| if it.code() == Code::NoLeader && is_late() { it.with_sqlstate("57014") } else { it })
         })
     }
 
@@ -295,6 +301,11 @@ impl Session {
         let context = self.context(Meter::default());
         // Only a limited token must not learn what exists. A copy for each statement of a user would take too long.
         if context.bearer.scope.is_some() { context.visible_catalog(&meta) } else { meta }
+    }
+
+    /// The version of [`Self::known_catalog`].
+    pub fn catalog_version(&self) -> u64 {
+        self.gateway().control.catalog_version()
     }
 
     /// Stores a statement in the cluster, and returns the id by which any client can run it.

@@ -3,8 +3,9 @@
 use std::collections::HashSet;
 
 use arrow::array::{Array, ArrayData, ArrayRef, AsArray, RecordBatch};
-use arrow::datatypes::{DataType, Float32Type, Float64Type};
+use arrow::datatypes::{DataType, Float32Type, Float64Type, IntervalMonthDayNanoType, IntervalUnit};
 use arrow::error::ArrowError;
+use arrow::temporal_conversions::NANOSECONDS_IN_DAY;
 use arrow::util::display::array_value_to_string;
 use raftduck_model::Table;
 
@@ -94,6 +95,12 @@ fn write_value(column: &ArrayRef, data: &ArrayData, row: usize, out: &mut Vec<u8
         DataType::Boolean => out.push(column.as_boolean().value(row).into()),
         DataType::Float32 => out.extend(float(column.as_primitive::<Float32Type>().value(row).into())),
         DataType::Float64 => out.extend(float(column.as_primitive::<Float64Type>().value(row))),
+        DataType::Interval(IntervalUnit::MonthDayNano) => {
+            // A month equals 30 days, and a day 24 hours.
+            let value = column.as_primitive::<IntervalMonthDayNanoType>().value(row);
+            let days = i128::from(value.months) * 30 + i128::from(value.days);
+            out.extend((days * i128::from(NANOSECONDS_IN_DAY) + i128::from(value.nanoseconds)).to_le_bytes());
+        }
         kind => {
             let width = kind.primitive_width()?;
             let start = (data.offset() + row) * width;

@@ -29,6 +29,7 @@ mod parse;
 mod parser;
 mod sequence;
 mod show;
+mod target;
 mod with;
 
 pub use conflict::{Conflict, ConflictAction};

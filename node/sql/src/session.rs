@@ -217,7 +217,7 @@ impl Parser<'_> {
         } else if self.take("IN") && !(self.take_any(&MODES) && self.take("MODE")) {
             return Err(self.expected("a lock mode"));
         }
-        Ok(SessionStatement::Lock(TableLocks { tables, nowait: self.take("NOWAIT") }))
+        Ok(SessionStatement::Lock(TableLocks { tables, nowait: self.take("NOWAIT"), all_relations: Vec::new() }))
     }
 
     fn modes(&mut self) -> Result<Modes, HeadError> {

@@ -22,7 +22,7 @@ pub enum Call {
     Status { txns: Vec<(TxnId, Stamp)>, closed: Option<Stamp> },
     /// The transactions that the partition has not settled.
     Intents,
-    /// The open transactions whose home this is, and that have been renewed.
+    /// The open transactions whose home this is, and that have been renewed. Also those that were just killed.
     Open,
     /// Waits a short time for a transaction to end in the partition, or to undo some of its writes.
     Await(TxnId),

@@ -344,3 +344,77 @@ def test_an_upload_that_waited_obeys_a_new_policy(testbed, space, case):
         play(space, "a: COMMIT")
     assert answer.result()[0] == status, answer.result()
     play(space, f"a: SELECT id FROM t WHERE id > 2 -> {stored}")
+
+
+@table_of(
+    old_name_as_alias=["t.v > 0 AND id IN (SELECT t.id FROM listed AS t)", "RENAME TO o", "o"],
+    new_name_as_alias=["EXISTS (SELECT 1 FROM listed AS o WHERE o.id = t.id)", "RENAME TO o", "o"],
+    there_and_back=["EXISTS (FROM listed AS o WHERE o.id = t.id)", "RENAME TO o; ALTER TABLE o RENAME TO t", "t"],
+)
+def test_a_policy_keeps_its_meaning_through_a_rename(space, case):
+    condition, change, name = case
+    play(space, f"""{TABLE}; CREATE TABLE listed AS SELECT 1 AS id
+        a: ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING ({condition})
+        g: SELECT * FROM t -> (1, 10)
+        a: ALTER TABLE t {change}
+        g: UPDATE {name} SET v = 11 -> 1 changed
+        g: INSERT INTO {name} VALUES (3, 30) -> 42501
+        g: SELECT * FROM {name} -> (1, 11)""")
+
+
+@table_of(
+    view=["VIEW shown AS FROM listed; GRANT SELECT ON shown TO $guest", "id IN (FROM shown)"],
+    replaced_view=["VIEW shown AS SELECT 0 AS n; GRANT SELECT ON shown TO $guest", "id IN (FROM shown)"],
+    macro=["MACRO is_listed(x) AS x IN (FROM listed)", "is_listed(id)"],
+)
+def test_a_policy_sees_own_rows_behind(space, case):
+    play(space, f"""a: CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE listed (n int); CREATE {case[0]}
+        a: ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t USING ({case[1]})
+        a: CREATE OR REPLACE VIEW shown AS FROM listed
+        g: BEGIN; INSERT INTO listed VALUES (1); INSERT INTO t VALUES (1); COMMIT""")
+
+
+@table_of(row="UPDATE t SET v = 11", table="LOCK TABLE t")
+def test_a_killed_statement_does_not_run_again(space, case):
+    play(space, f"{TABLE}\na: BEGIN; {case}\nb: DELETE FROM t -> waits")
+    holder = space["a"].rows("SHOW TRANSACTION")[0][0]
+    waiters = f"SELECT id FROM raftduck.transactions WHERE waits_for = '{holder}'"
+    play(space, f"""admin: KILL TRANSACTION '{space["admin"].rows(waiters)[0][0]}'
+        a: ROLLBACK
+        b: -> 40001
+        a: SELECT count(*) FROM t -> (2)""")
+
+
+def test_statement_timeout_ends_the_wait_of_an_insert_in_a_transaction(space):
+    play(space, f"""{TABLE}
+        a: BEGIN; INSERT INTO t VALUES (3, 30)
+        b: SET statement_timeout = 2000; SET lock_timeout = 10000; BEGIN
+        b: INSERT INTO t VALUES (3, 31) -> 57014""")
+
+
+def test_retention_gets_its_turn_in_a_table_that_is_always_locked(space):
+    play(space, f"""a: {EXPIRING("t")}; INSERT INTO t VALUES (0, 0, now() - INTERVAL 1 DAY)
+        a: BEGIN; {SHORT_RETENTION("t")}
+        b: BEGIN; LOCK TABLE t -> waits
+        c: BEGIN; LOCK TABLE t -> waits""")
+
+    def lock_until_empty(session):
+        for _ in range(20):
+            rows = session.rows("FROM t")
+            time.sleep(1)
+            session.rows("COMMIT")
+            if not rows:
+                return True
+            session.rows("BEGIN; LOCK TABLE t")
+        session.rows("COMMIT")
+        return False
+
+    with ThreadPoolExecutor(3) as pool:
+        assert all(pool.map(lock_until_empty, [space[name] for name in "abc"]))
+
+
+def test_a_short_statement_timeout_is_no_outage(space):
+    play(space, f"{TABLE}\nb: SET statement_timeout = 1")
+    for sql in ["LOCK TABLE t", "DELETE FROM t WHERE id = 1"] * 5:
+        assert space["b"].run(f"BEGIN; {sql}").error != "58000"
+        play(space, "b: ROLLBACK")

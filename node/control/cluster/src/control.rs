@@ -167,7 +167,7 @@ impl Control {
     }
 
     /// The version of the cluster's catalog. That in a transaction's view cannot be compared with it.
-    pub(crate) fn catalog_version(&self) -> u64 {
+    pub fn catalog_version(&self) -> u64 {
         self.view.borrow().meta.catalog_version
     }
 

@@ -24,6 +24,7 @@ pub mod testkit;
 
 pub use append::Order;
 pub use call::store_time;
+pub use ledger::PartitionFilter;
 pub use mode::WriteMode;
 pub use outcome::{NotWrittenReason, PermanentFailure, WrittenPart};
 pub use result::{AppendError, Appended, DuplicatePart, Failure};

@@ -231,6 +231,13 @@ impl Transaction {
         if self.state.borrow().has_ended() { Err(WriteError::Aborted) } else { Ok(()) }
     }
 
+    /// Whether `KILL TRANSACTION` is why it has failed.
+    pub async fn was_killed(&self, deadline: Instant) -> bool {
+        let may_be = self.has_record.load(Ordering::Relaxed) && self.state.borrow().has_ended();
+        let Some(id) = self.id().filter(|_| may_be) else { return false };
+        self.control.router.was_killed(id, deadline).await
+    }
+
     pub fn savepoint(&self) -> Savepoint {
         let rows = self.coordinator.get().map(|coordinator| coordinator.lock().savepoint()).unwrap_or_default();
         let locks = self.lock_history.lock().len();

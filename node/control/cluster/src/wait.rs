@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use raftduck_model::ledger::{Owner, TxnId};
 use raftduck_model::meta::Meta;
-use raftduck_model::{PartitionId, Stamp, TableId, kv};
+use raftduck_model::{PartitionId, TableId, kv};
 use raftduck_request::answer::ResultError;
 use raftduck_txn::{Call, Claim, Reply, Resource, Status, Ticket};
 use tokio::time::{Instant, timeout};
@@ -57,6 +57,7 @@ impl<'a> Wait<'a> {
             let owner = Owner { gateway: control.name.clone(), caller: waiter.options.caller, is_detached: false };
             Party::stand_in(control.router.clone(), owner, bucket_of(control, waiter.id))
         });
+        let deadline = waiter.options.statement_timeout.map_or(deadline, |most| deadline.min(began + most));
         Self {
             control,
             waiter,
@@ -119,7 +120,7 @@ impl<'a> Wait<'a> {
             loop {
                 self.for_turn().await?;
                 match self.has_left(holder, partition).await {
-                    Ok(true) => return Ok(()),
+                    Ok(true) => return self.check_not_killed().await,
                     Err(error) if Instant::now() < self.deadline => {
                         return Err(WriteError::Unwritten(error.nothing_written()));
                     }
@@ -159,12 +160,22 @@ impl<'a> Wait<'a> {
         let mut view = self.control.watch();
         loop {
             self.for_turn().await?;
-            let Some(holder) = holder_in(&view.borrow_and_update().meta) else { return Ok(()) };
+            let Some(holder) = holder_in(&view.borrow_and_update().meta) else { break };
             self.blocked_by(holder).await?;
             if let Ok(Err(_)) = timeout(POLL_INTERVAL, view.changed()).await {
                 return Err(WriteError::NotReady);
             }
         }
+        self.check_not_killed().await
+    }
+
+    /// A real transaction finds that out at its commit, but a stand-in has none.
+    async fn check_not_killed(&self) -> Result<(), WriteError> {
+        let is_listed = self.is_stand_in && *self.party.state.borrow() != State::Open;
+        if is_listed && self.control.router.was_killed(self.party.id, self.deadline).await {
+            return Err(WriteError::Killed);
+        }
+        Ok(())
     }
 
     /// Call it whenever a holder is found to be in the way. Fails if the statement may not wait any longer.
@@ -182,6 +193,7 @@ impl<'a> Wait<'a> {
         if options.cancelled.is_cancelled() {
             return Err(WriteError::Query(ResultError::Cancelled.into()));
         } else if self.party.state.borrow().has_ended() {
+            self.check_not_killed().await?;
             return Err(WriteError::Aborted);
         } else if now + POLL_INTERVAL / 2 >= self.deadline {
             return Err(WriteError::Blocked { holder });
@@ -198,22 +210,15 @@ impl<'a> Wait<'a> {
     }
 
     async fn find_cycle(&self, mut holder: TxnId) -> Option<TxnId> {
-        let waits_for = |reply| match reply {
-            Reply::Statuses(statuses) => match statuses.first()? {
-                Status::Open { waits_for, .. } => *waits_for,
-                _ => None,
-            },
-            _ => None,
-        };
         let mut chain = Vec::new();
         while chain.len() < MAX_CYCLE && !chain.contains(&holder) {
             chain.push(holder);
             if self.parties().any(|party| party.id == holder) {
                 return chain.into_iter().max_by_key(|txn| txn.number);
             }
-            let call = Call::Status { txns: vec![(holder, Stamp::MAX)], closed: None };
-            holder =
-                self.control.router.call_ledger(holder.home, call, waits_for, Instant::now() + TURN_TIME).await.ok()?;
+            let status = self.control.router.status(holder, Instant::now() + TURN_TIME).await;
+            let Ok(Status::Open { waits_for, .. }) = status else { return None };
+            holder = waits_for?;
         }
         None
     }

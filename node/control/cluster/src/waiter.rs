@@ -21,6 +21,8 @@ const DEQUEUE_TIME: Duration = Duration::from_secs(1);
 pub struct WaitOptions {
     /// The longest time for each wait.
     pub lock_timeout: Option<Duration>,
+    /// Also limits each wait, for writes that have a later deadline than their statement.
+    pub statement_timeout: Option<Duration>,
     pub cancelled: CancellationToken,
     /// The number of its token.
     pub caller: Option<u64>,

@@ -58,6 +58,9 @@ pub enum WriteError {
     Outdated,
     #[error("the transaction was rolled back: it was ended, or its gateway lost touch with the workers")]
     Aborted,
+    /// Unlike after [`Self::Aborted`], a statement outside of a transaction does not run again by itself.
+    #[error("the statement was ended by KILL TRANSACTION")]
+    Killed,
     /// All rows of a request are written, or none.
     #[error("no quorum confirmed the commit in time: all rows are written, or none")]
     CommitUnknown {

@@ -4,9 +4,12 @@
 //! finds none reads little more than the statistics of row groups.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
@@ -21,6 +24,7 @@ use raftduck_request::caller::Bodies;
 use raftduck_request::problem::Code;
 use raftduck_request::problem::Problem;
 use raftduck_sql::materialized::expired;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::views::expire_with_history;
@@ -29,9 +33,9 @@ use crate::views::expire_with_history;
 const SEARCHES: u32 = 16;
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_INTERVAL: Duration = Duration::from_secs(600);
-/// A table with locks is left for later after this time, so that the others need not wait.
+/// Tables are searched one after the other. One that is in use leaves that line after this time, and waits by itself.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
-/// The longest time until it is tried again.
+/// The longest time until a table is tried again that was still in use.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Never returns.
@@ -41,39 +45,68 @@ pub fn enforce_retention<'a>(
     bodies: &'a Bodies,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        // The next search of each table. A changed retention is due at once.
-        let mut due: BTreeMap<(TableId, Duration), Instant> = BTreeMap::new();
+        let line = &Mutex::new(());
+        // The next search of each table, or none while one runs. A changed retention is due at once.
+        let mut due: BTreeMap<(TableId, Duration), Option<Instant>> = BTreeMap::new();
+        let mut searches = FuturesUnordered::new();
         loop {
-            sleep(MIN_INTERVAL).await;
-            let meta = control.view().meta.clone();
-            let tables = meta.tables.values().filter_map(|table| Some((table.id, table.retention()?.age)));
-            due = tables.map(|table| (table, due.get(&table).copied().unwrap_or_else(Instant::now))).collect();
+            let mut pause = pin!(sleep(MIN_INTERVAL));
+            loop {
+                tokio::select! {
+                    Some((table, next)) = searches.next() => { due.insert(table, Some(next)); }
+                    () = &mut pause => break,
+                }
+            }
+            let (view, now) = (control.view(), Instant::now());
+            let tables = view.meta.tables.values().filter_map(|table| Some((table.id, table.retention()?.age)));
+            due = tables.map(|table| (table, due.get(&table).copied().unwrap_or(Some(now)))).collect();
             for (&(table, age), next) in &mut due {
-                if *next > Instant::now() || !control.view().reaches_all_leaders() {
-                    continue;
+                if next.take_if(|next| *next <= now && view.reaches_all_leaders()).is_some() {
+                    searches.push(search(control, statements, bodies, line, table).map(move |longest| {
+                        let interval = (age / SEARCHES).min(longest);
+                        ((table, age), Instant::now() + interval.mul_f64(rand::random_range(0.5..1.0)))
+                    }));
                 }
-                let mut interval = (age / SEARCHES).min(MAX_INTERVAL);
-                match Box::pin(expire(control, statements, bodies, table)).await {
-                    Ok(rows) => tracing::debug!(%table, rows, "expired rows were deleted"),
-                    Err(problem) if matches!(problem.code(), Code::Conflict | Code::Deadlock | Code::TableDropped) => {
-                        tracing::debug!(%table, error = problem.body().detail, "expired rows are in use");
-                        interval = interval.min(RETRY_INTERVAL);
-                    }
-                    Err(problem) => {
-                        tracing::warn!(%table, error = problem.body().detail, "expired rows are left for later")
-                    }
-                }
-                *next = Instant::now() + interval.mul_f64(rand::random_range(0.5..1.0));
             }
         }
     })
 }
 
+/// Returns the longest time until the next search.
+async fn search(
+    control: &Control,
+    statements: &Statements,
+    bodies: &Bodies,
+    line: &Mutex<()>,
+    table: TableId,
+) -> Duration {
+    let attempt = |lock_timeout| Box::pin(expire(control, statements, bodies, table, lock_timeout));
+    let is_in_use = |problem: &Problem| {
+        matches!(problem.code(), Code::Conflict | Code::Deadlock | Code::TableDropped | Code::StatementTimeout)
+    };
+    let place = line.lock().await;
+    let mut outcome = attempt(Some(LOCK_TIMEOUT)).await;
+    drop(place);
+    if outcome.as_ref().is_err_and(is_in_use) {
+        outcome = attempt(None).await;
+    }
+    match &outcome {
+        Ok(rows) => tracing::debug!(%table, rows, "expired rows were deleted"),
+        Err(problem) => tracing::warn!(%table, error = problem.body().detail, "expired rows are left for later"),
+    }
+    if outcome.as_ref().is_err_and(is_in_use) { RETRY_INTERVAL } else { MAX_INTERVAL }
+}
+
 /// Deletes by the newest catalog and the table's id, since the retention may have become longer, and another table may
 /// take the name.
-async fn expire(control: &Control, statements: &Statements, bodies: &Bodies, id: TableId) -> Result<u64, Problem> {
-    let control =
-        &control.outside().for_statement(WaitOptions { lock_timeout: Some(LOCK_TIMEOUT), ..Default::default() });
+async fn expire(
+    control: &Control,
+    statements: &Statements,
+    bodies: &Bodies,
+    id: TableId,
+    lock_timeout: Option<Duration>,
+) -> Result<u64, Problem> {
+    let control = &control.outside().for_statement(WaitOptions { lock_timeout, ..Default::default() });
     catalog::newest_view(control, control.deadline()).await?;
     begin_attempt(control, None, &|_| Some((id, Claim::Shared)), control.deadline()).await?;
     let (now, view) = (Timestamp::now(), control.view());

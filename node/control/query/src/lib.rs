@@ -20,6 +20,7 @@ use raftduck_sql::ParsedStatement;
 use raftduck_wire::http::{DdlAnswer, RowsAnswer};
 use tokio::sync::Semaphore;
 
+mod attempt;
 mod background;
 mod cache;
 mod defaults;
@@ -48,7 +49,7 @@ pub use error::StatementError;
 pub use params::Params;
 pub use parsed::{Statement, StatementKind};
 pub use remote::size::table_bytes;
-pub use request::{Options, RequestContext, Snapshot, StatementRequest};
+pub use request::{Options, RequestContext, Snapshot, StatementRequest, Translator};
 pub use stored_rows::{StoredRows, WrittenRows};
 
 use remote::{Quarantine, size};

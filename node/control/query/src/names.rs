@@ -1,26 +1,23 @@
 //! What names mean for a statement, and where it may create objects.
 
-use std::borrow::Cow;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use raftduck_cluster::catalog::{self, temporary};
-use raftduck_cluster::transaction;
-use raftduck_cluster::transaction::Claim;
 use raftduck_cluster::view::ClusterView;
 use raftduck_model::access::{AUDIT_TABLE, Access, AccessError, Privileges, Rights, Securable, is_audit_table};
 use raftduck_model::catalog::{
     Catalog, CatalogOp, Definition, ObjectKind, ObjectName, QualifiedName, SchemaName, SearchPath, Target,
 };
+use raftduck_model::ident::quote;
 use raftduck_model::meta::{Meta, MetaError};
-use raftduck_model::{Table, limits};
+use raftduck_model::{Table, TableId, limits};
 use raftduck_request::caller::Role;
-use raftduck_sql::ParsedStatement;
-use raftduck_sql::head::{CopyStatement, Existing};
+use raftduck_sql::head::Existing;
 use raftduck_sql::token::scan;
 
-use crate::{Execution, RequestContext, StatementError, StatementRequest};
+use crate::{Execution, RequestContext, StatementError};
 
 /// The most temporary objects of a cluster, so that tokens which only write cannot use up the catalog.
 const TEMPORARY_OBJECTS: usize = 1_024;
@@ -41,6 +38,7 @@ impl RequestContext {
             settings: self.settings.for_policies(),
             is_trial: false,
             target: self.target.clone(),
+            for_update: self.for_update.clone(),
         }
     }
 
@@ -77,41 +75,9 @@ impl RequestContext {
     }
 }
 
-impl<'a> Execution<'a> {
+impl Execution<'_> {
     pub fn search_path(self) -> SearchPath {
         self.asked.call.search_path()
-    }
-
-    /// See [`transaction::begin_attempt`]. Returns the request with the caller's present roles, if these may be others.
-    pub async fn begin_attempt(self) -> Result<Cow<'a, StatementRequest>, StatementError> {
-        let Self { control, asked, .. } = self;
-        let target = match &*asked.head {
-            ParsedStatement::InsertValues(head) | ParsedStatement::InsertSelect(head) => {
-                Some((&head.table, Claim::Shared))
-            }
-            ParsedStatement::Copy(CopyStatement::From { table, .. }) => Some((table, Claim::Shared)),
-            ParsedStatement::Change(head) => {
-                Some((&head.table, if head.is_truncate { Claim::Exclusive } else { Claim::Shared }))
-            }
-            ParsedStatement::AlterTable(head) => Some((&head.table, Claim::Exclusive)),
-            _ => None,
-        };
-        let find = |meta: &Meta| {
-            target.clone().and_then(|(name, claim)| Some((meta.find_table(name, &self.search_path())?.id, claim)))
-        };
-        transaction::begin_attempt(control, asked.call.transaction.as_deref(), &find, asked.deadline).await?;
-        let (bearer, access) = (&asked.call.bearer, &control.view().meta.access);
-        let mut current = Cow::Borrowed(asked);
-        if let Some(acting) = bearer.acting.as_ref().filter(|acting| !Arc::ptr_eq(&acting.access, access)) {
-            current.to_mut().call.bearer = match bearer.login {
-                Some(_) => bearer.renewed(access, asked.call.settings.role()).map_err(StatementError::Forbidden)?,
-                None => {
-                    let session_user = acting.rights.session_user.clone();
-                    bearer.acting_as(Rights { session_user, ..access.rights(&acting.rights.user) }, access)
-                }
-            };
-        }
-        Ok(current)
     }
 
     /// The table that the statement writes to. The caller has some privilege to write there, perhaps not the right one.
@@ -256,6 +222,17 @@ pub fn with_named_tables(view: &ClusterView, sql: &str) -> ClusterView {
     meta.catalog.schemas.clone_from(&view.meta.schemas);
     meta.catalog.objects.clone_from(&view.meta.objects);
     ClusterView { meta: Arc::new(meta), ..view.clone() }
+}
+
+/// Whether any policy may look rows up in one of these tables, by today's definitions of its views and macros.
+pub fn is_read_by_policies(catalog: &Catalog, tables: &[TableId]) -> bool {
+    let used = catalog.access.policies().flat_map(|(_, _, policy)| &policy.uses);
+    let used = Vec::from_iter(used.filter_map(|(on, _)| Some(quote(&on.qualified_name()?.name).to_string())));
+    if used.is_empty() {
+        return false;
+    }
+    let names = reachable_names(catalog, &used.join(" "));
+    tables.iter().filter_map(|id| catalog.tables.get(id)).any(|table| names.contains(&table.name.to_ascii_lowercase()))
 }
 
 /// The names in a statement, and in all views, macros and policies that it may use.

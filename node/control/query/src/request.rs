@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use futures::future::BoxFuture;
 use raftduck_cluster::audit::UsedObjects;
 use raftduck_cluster::catalog::temporary::TemporarySchema;
 use raftduck_cluster::control::Control;
@@ -14,11 +15,12 @@ use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::catalog::{DatabaseName, Target};
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::ledger::TxnId;
-use raftduck_model::{BodyDigest, ColumnType, Stamp, StoreId, Table, limits};
+use raftduck_model::{BodyDigest, ColumnType, Stamp, StoreId, Table, TableId, limits};
 use raftduck_request::answer::ResultError;
 use raftduck_request::caller::{Bearer, Caller, Reservation, TokenLimits};
 use raftduck_request::meter::Meter;
 use raftduck_request::notice::Notices;
+use raftduck_request::problem::Problem;
 use raftduck_request::settings::Settings;
 use raftduck_sql::{Clock, ParsedStatement};
 use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
@@ -33,6 +35,15 @@ use crate::{Params, Statement, StatementError};
 
 /// Returns SQL that casts a value to a column's type.
 pub type ColumnCast = fn(&str, &ColumnType) -> String;
+
+/// Makes a statement from a text in another dialect, whose meaning depends on the types of columns.
+pub trait Translator: Send + Sync {
+    /// That of the catalog for which the running statement was made.
+    fn catalog_version(&self) -> u64;
+
+    /// The statement for the present catalog, with the same parameters.
+    fn translate(&self) -> BoxFuture<'_, Result<Statement, Problem>>;
+}
 
 /// How a client wants a statement to be run.
 #[derive(Clone, Default)]
@@ -57,6 +68,7 @@ pub struct Options {
     pub reservation: Option<Arc<Reservation>>,
     /// The names, in lower case, of those JSON columns of a new table's or view's query that are `jsonb`.
     pub jsonb_names: Arc<BTreeSet<String>>,
+    pub translator: Option<Arc<dyn Translator>>,
 }
 
 impl Options {
@@ -83,6 +95,8 @@ pub struct RequestContext {
     pub notices: Notices,
     pub objects: UsedObjects,
     pub target: Option<Arc<Target>>,
+    /// See [`raftduck_model::catalog::SearchPath::for_update`].
+    pub for_update: Vec<TableId>,
     /// The rows of [`crate::system_tables::GIVEN_ROWS`].
     pub given_rows: Option<Arc<RecordBatch>>,
     /// Measures the request from its arrival on.
@@ -111,6 +125,7 @@ impl RequestContext {
             notices: Notices::default(),
             objects: UsedObjects::default(),
             target: None,
+            for_update: Vec::new(),
             given_rows: None,
             room: Arc::new(|_| Err(ReserveError::TooLarge)),
         }
@@ -141,6 +156,7 @@ pub struct StatementRequest {
     pub params: raftduck_sql::Params,
     /// See [`Options::jsonb_names`].
     pub jsonb_names: Arc<BTreeSet<String>>,
+    pub translator: Option<Arc<dyn Translator>>,
     /// The parameters as they were sent.
     pub params_text: String,
     /// The value of `now()`. An UPDATE or DELETE may search for its rows several times, and needs the same time then.
@@ -201,6 +217,7 @@ impl StatementRequest {
             call,
             led_by: options.led_by,
             jsonb_names: options.jsonb_names.clone(),
+            translator: options.translator.clone(),
             is_generated: false,
             is_per_store: false,
             splits: 0,

@@ -26,10 +26,11 @@ impl Session {
         &'a self,
         statement: &'a Statement,
         runs: Vec<Vec<Param>>,
+        options: Options,
     ) -> BoxFuture<'a, Result<BatchOutcome, Problem>> {
         Box::pin(self.or_fail(async move {
             self.confirm_rights().await?;
-            let asked = self.join(self.request(statement, Params::default(), &Options::default())?).await?;
+            let asked = self.join(self.request(statement, Params::default(), &options)?).await?;
             let (session, statement) = (self.clone(), statement.clone());
             self.to_end(async move { session.run_batch(&statement, &asked, &runs).await }).await
         }))
@@ -57,7 +58,8 @@ impl Session {
             for rows in pieces {
                 let room = self.reserve()?;
                 let fits = self.in_transaction(|open| open.writes.hold(table.clone(), rows, OnConflict::Replace, room));
-                if !fits.ok_or(WriteError::Aborted)? {
+                // Held rows would miss a turn that it has waited for.
+                if !fits.ok_or(WriteError::Aborted)? || work.control.waiter().has_places() {
                     self.store_held(None, false).await?;
                 }
             }

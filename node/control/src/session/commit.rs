@@ -41,10 +41,10 @@ impl Session {
         let own = self.in_transaction(|open| open.started.as_ref()?.party()).flatten();
         let parties = own.into_iter().chain(self.advisory_party()).collect();
         let cancelled = asked.map_or_else(|| self.0.cancelled.lock().clone(), |asked| asked.call.cancelled.clone());
-        let lock_timeout =
-            asked.map_or_else(|| self.0.state.lock().settings(), |it| it.call.settings.clone()).lock_timeout();
+        let settings = asked.map_or_else(|| self.0.state.lock().settings(), |it| it.call.settings.clone());
         self.control().for_statement(WaitOptions {
-            lock_timeout,
+            lock_timeout: settings.lock_timeout(),
+            statement_timeout: settings.statement_timeout().filter(|_| asked.is_none()),
             cancelled,
             caller: self.0.bearer.caller.number(),
             parties,

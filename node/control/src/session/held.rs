@@ -12,10 +12,11 @@ use raftduck_cluster::transaction::{Claim, begin_attempt, wait_for_table};
 use raftduck_formats::{Body, MESSAGE_BYTES};
 use raftduck_legacy::WritePath;
 use raftduck_model::access::{Privileges, Securable};
-use raftduck_model::catalog::{ObjectName, QualifiedName};
+use raftduck_model::catalog::ObjectName;
 use raftduck_model::hash::body_digest;
 use raftduck_model::meta::Meta;
 use raftduck_model::{BodyDigest, OnConflict, SchemaVersion, Table};
+use raftduck_query::names::is_read_by_policies;
 use raftduck_query::{Execution, Options, Statement, StatementOutcome, StatementRequest};
 use raftduck_request::caller::{Caller, Role};
 use raftduck_request::meter::Meter;
@@ -26,6 +27,7 @@ use raftduck_write::computed::Evaluator;
 use raftduck_write::dml::permit::Permit;
 use raftduck_write::held;
 use raftduck_write::rows::{Splitter, Target, Write};
+use tokio::time::Instant;
 
 use super::prepared::PreparedRows;
 use super::state::Transaction;
@@ -46,7 +48,7 @@ impl Session {
         current_catalog(control).await?;
         let target = |meta: &Meta| Some((meta.find_table(written.as_ref()?, &path)?.id, Claim::Shared));
         let started = self.in_transaction(|open| open.started.clone()).flatten();
-        begin_attempt(control, started.as_deref(), &target, control.deadline()).await?;
+        begin_attempt(control, started.as_deref(), &target, self.write_deadline()).await?;
         let catalog = control.view().meta.clone();
         written.iter().try_for_each(|name| catalog.check_schema_usage(name, &path))?;
         let table =
@@ -96,7 +98,7 @@ impl Session {
         self.require(Role::Write)?;
         self.store_for_policies().await?;
         let control = &self.waiting(None);
-        wait_for_table(control, self.started().as_deref(), table.id, Claim::Shared, control.deadline()).await?;
+        wait_for_table(control, self.started().as_deref(), table.id, Claim::Shared, self.write_deadline()).await?;
         let asked = &self.bare_request(&Options::default())?;
         let work = Execution { control, statements: &self.gateway().statements, asked };
         let permit = Permit::of_load(work, &table, columns.as_deref(), OnConflict::Fail)?;
@@ -121,6 +123,12 @@ impl Session {
         let ((rows, notes), room) = gateway.run_blocking(self.bearer().caller, deadline, read).await?;
         notes.into_iter().for_each(|note| self.0.notices.add(note));
         Ok((rows, room))
+    }
+
+    /// For a write that may wait. A short `statement_timeout` limits only its waits: the rows may be those of many statements.
+    fn write_deadline(&self) -> Instant {
+        let allowed = self.0.state.lock().settings().statement_timeout().unwrap_or_default();
+        self.gateway().control.deadline().max(Instant::now() + allowed)
     }
 
     pub(super) fn in_transaction<T>(&self, work: impl FnOnce(&mut Transaction) -> T) -> Option<T> {
@@ -205,11 +213,9 @@ impl Session {
         if held.is_empty() {
             return Ok(());
         }
-        let meta = self.control().view().meta.clone();
-        let mut used = meta.access.policies().flat_map(|(_, _, policy)| &policy.uses);
-        let is_held = |name: QualifiedName| meta.table_named(&name).is_some_and(|table| held.contains(&table.id));
-        let is_read = used.any(|(on, _)| on.qualified_name().is_some_and(is_held));
-        if is_read && !self.bearer().rights().bypasses_policies { self.store_early(None).await } else { Ok(()) }
+        let is_read =
+            !self.bearer().rights().bypasses_policies && is_read_by_policies(&self.control().view().meta, &held);
+        if is_read { self.store_early(None).await } else { Ok(()) }
     }
 
     async fn store_early(&self, key: Option<&str>) -> Result<(), Problem> {
@@ -260,7 +266,7 @@ impl Session {
         key: Option<&str>,
         within: Option<Arc<transaction::Transaction>>,
     ) -> Result<(), Problem> {
-        let deadline = self.gateway().control.deadline();
+        let deadline = self.write_deadline();
         // A retry whose rows have other values, as by `now()`, is refused and not written twice.
         let digest = match key {
             Some(_) => body_digest(&batch::encode(&rows).map_err(|error| Problem::internal(&error))?),

@@ -14,9 +14,10 @@ use raftduck_query::{Execution, Options, Params, Statement, StatementError, Stat
 use raftduck_request::caller::Bearer;
 use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
+use raftduck_sql::ParsedStatement;
 use raftduck_sql::head::TableLocks;
 use raftduck_write::ddl;
-use raftduck_write::dml::for_update::check_unchanged;
+use raftduck_write::dml::for_update::{check_unchanged, restricted_tables};
 
 use super::Session;
 
@@ -62,6 +63,18 @@ impl Session {
         Ok(asked)
     }
 
+    /// Waits for a transaction that has altered the table of a write, since its columns give parameters their types.
+    pub(super) async fn wait_for_new_columns(&self, asked: &StatementRequest) -> Result<(), Problem> {
+        let meta = self.control().view().meta.clone();
+        let table = asked.head.written_table().and_then(|name| meta.find_table(name, &self.search_path()));
+        if let Some(table) = table.filter(|table| table.is_provisional()) {
+            let (control, started) =
+                (&self.waiting(Some(asked)), self.in_transaction(|open| open.started.clone()).flatten());
+            wait_for_table(control, started.as_deref(), table.id, Claim::Shared, asked.deadline).await?;
+        }
+        Ok(())
+    }
+
     /// LOCK TABLE.
     pub(super) async fn lock_tables(&self, locks: &TableLocks, options: &Options) -> Result<(), Problem> {
         if !locks.tables.is_empty() && self.has_transactions() && self.started().is_none() {
@@ -85,6 +98,11 @@ impl Session {
         let tables: Vec<_> = locks.tables.iter().filter(exists).cloned().collect();
         self.lock(&tables, locks.nowait, options).await?;
         asked.call.bearer = Bearer::clone(&self.bearer());
+        asked.call.for_update = restricted_tables(&self.control().view().meta, &self.search_path(), locks)?;
+        if let ParsedStatement::Catalog(_) | ParsedStatement::CreateMaterializedView(_) = *asked.head {
+            self.0.notices.warn("FOR UPDATE and FOR SHARE are left out of a definition: its readers lock nothing");
+            asked.call.for_update.clear();
+        }
         let (asked, control) = (self.join(asked).await?, &self.control());
         for table in &tables {
             let check =

@@ -288,6 +288,7 @@ impl<'a> Atomic<'a> {
             (_, Ok(rows)) if self.is_alone() => Ok(self.commit(rows).await?),
             (_, Ok(rows)) => Ok(done(rows)),
             (_, Err(error)) if self.is_alone() => {
+                let error = self.unless_killed(error).await;
                 self.transaction.roll_back();
                 // A retry may fail because of what its first attempt has done, or of what has happened since.
                 match self.earlier().await {
@@ -309,12 +310,17 @@ impl<'a> Atomic<'a> {
             return Ok(Done { rows, is_duplicate: false });
         };
         let (name, key) = self.commit_key(home);
-        match self.transaction.commit(key, rows, self.request.deadline).await? {
-            Commit::Duplicate if self.key_home.is_some() => self.duplicate().await,
+        match self.transaction.commit(key, rows, self.request.deadline).await {
+            Ok(Commit::Duplicate) if self.key_home.is_some() => self.duplicate().await,
             // Only this request can have used a key that was generated for it.
-            Commit::Done | Commit::Duplicate => Ok(Done { rows, is_duplicate: false }),
-            Commit::Unknown => Err(WriteError::CommitUnknown { key: name }),
+            Ok(Commit::Done | Commit::Duplicate) => Ok(Done { rows, is_duplicate: false }),
+            Ok(Commit::Unknown) => Err(WriteError::CommitUnknown { key: name }),
+            Err(error) => Err(self.unless_killed(error).await),
         }
+    }
+
+    async fn unless_killed<E: From<WriteError>>(&self, error: E) -> E {
+        if self.transaction.was_killed(self.request.deadline).await { WriteError::Killed.into() } else { error }
     }
 
     /// The outcome of a request whose key is known to be used.

@@ -29,7 +29,7 @@ use futures::future::BoxFuture;
 use raftduck_cluster::view::ClusterView;
 use raftduck_model::Table;
 use raftduck_query::names::with_named_tables;
-use raftduck_query::{Execution, StatementError, StatementOutcome};
+use raftduck_query::{Execution, Snapshot, StatementError, StatementOutcome, StatementRequest};
 use raftduck_sql::head::CopyStatement;
 use raftduck_sql::{Change, ParsedStatement};
 use raftduck_wire::http::RowsAnswer;
@@ -109,7 +109,12 @@ async fn change(work: Execution<'_>, head: &Change) -> Result<StatementOutcome, 
     columns::positions(&table, Some(&set))?;
     change::search::check_names(&asked.sql)?;
     let written = WriteStatement::new(work, &table).run(Source::Change(head, &view)).await;
-    let (done, returning) = written.map_err(|error| without_hidden_values(work, &table, error))?;
+    let (mut done, returning) = written.map_err(|error| without_hidden_values(work, &table, error))?;
+    if head.is_truncate && asked.snapshot != Snapshot::Newest {
+        // Later rows go too. Deleting only the newest would leave the transaction seeing those that others have changed.
+        let asked = &StatementRequest { snapshot: Snapshot::Newest, ..asked.clone() };
+        done.rows += change_table(Execution { asked, ..work }, head, &view, &table).await?;
+    }
     let deletes = head.set.is_none() && head.merge.is_none();
     if deletes && head.filter.is_none() && done.rows > 0 && asked.call.transaction.is_none() {
         truncation::record(work, &table).await;

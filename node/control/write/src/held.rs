@@ -31,6 +31,7 @@ pub fn rows_of<'a>(
         }
         let evaluate = || async {
             let asked = &*work.begin_attempt().await?;
+            let head = if let ParsedStatement::InsertValues(current) = &*asked.head { current } else { head };
             let values = if head.is_plain() { asked } else { &asked.for_part(&head.rows) };
             insert::evaluate(Execution { asked: values, ..work }, head).await
         };

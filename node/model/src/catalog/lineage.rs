@@ -76,7 +76,8 @@ fn words_of(object: &Object) -> BTreeSet<String> {
     all
 }
 
+/// Each character beyond ASCII counts as a word, since DuckDB takes some of them for spaces.
 fn words(text: &str) -> impl Iterator<Item = String> {
     let pieces = text.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
-    pieces.filter(|word| !word.is_empty()).map(str::to_ascii_lowercase)
+    pieces.chain(text.matches(|it: char| !it.is_ascii())).filter(|word| !word.is_empty()).map(str::to_ascii_lowercase)
 }

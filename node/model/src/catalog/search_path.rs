@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::access::{Rights, RowTest};
+use crate::ids::TableId;
 use crate::name::{DatabaseName, NamePattern, QualifiedName, SchemaName};
 
 /// Where a name without a schema is looked up: in the temporary schema, then in `schemas`, then in `main`.
@@ -21,6 +22,8 @@ pub struct SearchPath {
     /// Whether a definition is only being checked, so that settings need no values.
     pub is_trial: bool,
     pub target: Option<Arc<Target>>,
+    /// The tables of FOR UPDATE, whose rows also have to pass the policies for updates.
+    pub for_update: Vec<TableId>,
 }
 
 /// The table that a statement changes. Its privileges are checked before the queries that read it.

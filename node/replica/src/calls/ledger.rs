@@ -124,7 +124,7 @@ impl Leader<'_> {
             }
             Call::Open => {
                 let (least, mut records) = (self.catch_up().await?, rows.with_ledger(|ledger| ledger.home_records()));
-                records.retain(|record| matches!(record, HomeRecord::Open { .. }));
+                records.retain(|record| !matches!(record, HomeRecord::Committed { .. }));
                 (least, Reply::Open(records))
             }
             Call::Await(holder) => return Ok(Reply::Awaited(wait_for(member, rows, holder, patience).await)),

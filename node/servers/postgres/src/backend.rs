@@ -2,9 +2,15 @@
 
 mod effects;
 mod inputs;
+mod renewal;
+
+use std::sync::Arc;
 
 use arrow::datatypes::Schema;
-use raftduck_control::{Options, Outcome, Param, Params, Problem, Refused, Session, Statement, TransactionStatus};
+use parking_lot::Mutex;
+use raftduck_control::{
+    BatchOutcome, Options, Outcome, Param, Params, Problem, Refused, Session, Statement, TransactionStatus,
+};
 use raftduck_formats::render::type_name;
 use raftduck_model::catalog::ObjectName;
 use raftduck_model::ident::quote;
@@ -15,6 +21,7 @@ use crate::cursor::Cursor;
 use crate::dialect::{Context, Literals, Translation, translate};
 use crate::error::{Error, Result, from_core, to_core};
 
+#[derive(Clone)]
 pub(crate) struct Backend {
     pub session: Session,
     /// Identifies the connection in cancel requests.
@@ -24,9 +31,20 @@ pub(crate) struct Backend {
 /// A statement for the core.
 pub(crate) struct Query {
     pub statement: Statement,
-    pub translation: Box<Translation>,
+    pub translation: Arc<Translation>,
     /// Whether several of its runs may become one statement.
     pub is_mergeable: bool,
+    source: Source,
+    /// The same for a later catalog.
+    renewed: Mutex<Option<Arc<Self>>>,
+}
+
+/// What a [`Query`] was translated from.
+#[derive(Clone, Default)]
+struct Source {
+    sql: Arc<str>,
+    has_semantics: bool,
+    catalog_version: u64,
 }
 
 #[derive(Clone, Default)]
@@ -48,7 +66,13 @@ impl Query {
         let statement = Statement::parse(&sql).map_err(|problem| translation.locate(from_core(problem)))?;
         let is_mergeable = translation.inputs.is_empty()
             && statement.head().is_some_and(|head| Template::of(statement.sql(), head).is_some());
-        Ok(Self { statement, translation: Box::new(translation), is_mergeable })
+        Ok(Self {
+            statement,
+            translation: Arc::new(translation),
+            is_mergeable,
+            source: Source::default(),
+            renewed: Mutex::default(),
+        })
     }
 
     fn error(&self, problem: Problem) -> Error {
@@ -69,14 +93,19 @@ impl Query {
 
 impl Backend {
     pub(crate) async fn prepare(&self, sql: &str) -> Result<Query> {
+        self.translate(sql.into(), self.has_semantics()).await
+    }
+
+    async fn translate(&self, sql: Arc<str>, has_semantics: bool) -> Result<Query> {
+        let catalog_version = self.session.catalog_version();
         let (catalog, path) = (self.session.known_catalog(), &self.session.search_path());
-        let context = Context { catalog: &catalog, path, has_semantics: self.has_semantics() };
-        let translation = translate(sql, Literals::Probe, context)?;
-        if translation.probes.is_empty() {
-            return Query::new(translation);
+        let context = Context { catalog: &catalog, path, has_semantics };
+        let mut translation = translate(&sql, Literals::Probe, context)?;
+        if !translation.probes.is_empty() {
+            let types = self.literal_types(translation).await?;
+            translation = translate(&sql, Literals::Typed(&types), context)?;
         }
-        let types = self.literal_types(translation).await?;
-        Query::new(translate(sql, Literals::Typed(&types), context)?)
+        Ok(Query { source: Source { sql, has_semantics, catalog_version }, ..Query::new(translation)? })
     }
 
     fn has_semantics(&self) -> bool {
@@ -100,6 +129,8 @@ impl Backend {
     }
 
     pub(crate) async fn describe(&self, query: &Query, declared: &[Option<String>]) -> Result<Description> {
+        let renewed = self.renewed(query).await?;
+        let query = renewed.as_deref().unwrap_or(query);
         let translation = &query.translation;
         let known =
             |at: usize| declared.get(at).and_then(Option::as_ref).or(translation.parameter_types.get(&at)).cloned();
@@ -112,7 +143,26 @@ impl Backend {
         Ok(Description { parameters, columns: described.schema.map(|schema| query.columns(&schema)) })
     }
 
+    fn options(&self, query: &Query) -> Options {
+        Options {
+            jsonb_names: query.translation.jsonb_names.clone(),
+            translator: self.translator(query),
+            ..Options::default()
+        }
+    }
+
+    pub(crate) async fn execute_batch(&self, query: &Query, runs: Vec<Vec<Param>>) -> Result<BatchOutcome> {
+        let renewed = self.renewed(query).await?;
+        let query = renewed.as_deref().unwrap_or(query);
+        if !query.is_mergeable {
+            return Ok(BatchOutcome::Unsuited);
+        }
+        self.session.execute_batch(&query.statement, runs, self.options(query)).await.map_err(from_core)
+    }
+
     pub(crate) async fn execute(&self, query: &Query, mut params: Vec<Param>) -> Result<Executed> {
+        let renewed = self.renewed(query).await?;
+        let query = renewed.as_deref().unwrap_or(query);
         let Query { statement, translation, .. } = query;
         // A client may declare more parameters than the statement uses, and the translation may drop some.
         params.truncate(translation.parameters);
@@ -122,10 +172,7 @@ impl Backend {
             self.set_config(name, value, *is_local).await?;
         }
         let has_failed = self.session.transaction_status() == TransactionStatus::Failed;
-        let outcome = self
-            .session
-            .execute(statement, params, Options { jsonb_names: translation.jsonb_names.clone(), ..Options::default() })
-            .await;
+        let outcome = self.session.execute(statement, params, self.options(query)).await;
         let outcome = outcome.map_err(|problem| query.error(problem))?;
         Ok(match outcome {
             Outcome::Answer(answer) if translation.effects.iter().any(Option::is_some) => {

@@ -20,6 +20,8 @@ const AFTER_FROM: [&str; 7] = ["WHERE", "GROUP", "WINDOW", "ORDER", "LIMIT", "SE
 pub struct TableLocks {
     pub tables: Vec<ObjectName>,
     pub nowait: bool,
+    /// What the queries of its statement read, locked or not.
+    pub all_relations: Vec<ObjectName>,
 }
 
 /// What is known within one pair of brackets.
@@ -76,7 +78,9 @@ pub fn take_locking_clauses(sql: &str) -> Result<(Cow<'_, str>, TableLocks), Hea
         level.is_in_from |= token.is_word("FROM") && !compares && level.is_query;
         level.is_in_from &= !AFTER_FROM.iter().any(|word| token.is_word(word));
         if level.is_in_from && begins_relation(token.text) && level.relations.len() <= MOST_TABLES {
-            level.relations.extend(Parser { ..parser }.relation());
+            let relation = Parser { ..parser }.relation();
+            locks.all_relations.extend(relation.iter().map(|(name, _)| name.clone()));
+            level.relations.extend(relation);
         }
     }
     Ok((replace(sql, edits).into(), locks))

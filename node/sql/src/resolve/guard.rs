@@ -65,7 +65,13 @@ impl<E: Environment> Resolver<'_, E> {
         let (target, denied) = match self.scope.path.target.as_deref().filter(|target| target.stand_in == own) {
             Some(target) => (target.clone(), Vec::new()),
             None if is_stand_in => (plain(Vec::new()), Vec::new()),
-            None => (plain(vec![RowTest::SELECT]), self.denied_columns(&own, &names(table))?),
+            None => {
+                let mut tests = vec![RowTest::SELECT];
+                tests.extend(
+                    self.scope.path.for_update.contains(&table.id).then_some(RowTest::Using(Privileges::UPDATE)),
+                );
+                (plain(tests), self.denied_columns(&own, &names(table))?)
+            }
         };
         let (access, on) = (&self.catalog.access, Securable::relation(&target.table));
         let subjects = self.readers.iter().chain([&self.scope.path.rights]);

@@ -87,5 +87,11 @@ pub fn storage_path(database: DatabaseName) -> SearchPath {
 /// The search path within a view of this schema, whose creator had the path `creators`. It has the session's rights.
 pub fn view_path(schema: &SchemaName, creators: &[SchemaName], session: &SearchPath) -> SearchPath {
     let schemas = [schema].into_iter().chain(creators).cloned().collect();
-    SearchPath { schemas, temporary: schema.is_temporary().then(|| schema.clone()), target: None, ..session.clone() }
+    SearchPath {
+        schemas,
+        temporary: schema.is_temporary().then(|| schema.clone()),
+        target: None,
+        for_update: Vec::new(),
+        ..session.clone()
+    }
 }

@@ -5,12 +5,15 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use raftduck_model::ledger::TxnId;
 use raftduck_model::{BodyDigest, KeyDigest, PartitionId, Stamp, TableId};
-use raftduck_txn::{Call, Committed, Intent, Reply};
+use raftduck_txn::{Call, Committed, HomeRecord, Intent, Reply, Status};
 use tokio::time::Instant;
 
 use super::result::{AppendError, Failure};
 use super::{Part, PermanentFailure, Router};
+
+pub type PartitionFilter<'a> = dyn Fn(&PartitionId) -> bool + Sync + 'a;
 
 impl Router {
     /// The highest stamp that this gateway has heard of. Its writes get higher ones.
@@ -67,9 +70,20 @@ impl Router {
         pick: impl Fn(Reply) -> Option<T>,
         deadline: Instant,
     ) -> Result<BTreeMap<PartitionId, T>, AppendError> {
+        self.call_ledgers_where(&|_| true, call, pick, deadline).await
+    }
+
+    async fn call_ledgers_where<T>(
+        &self,
+        is_asked: &PartitionFilter<'_>,
+        call: Call,
+        pick: impl Fn(Reply) -> Option<T>,
+        deadline: Instant,
+    ) -> Result<BTreeMap<PartitionId, T>, AppendError> {
         let (call, pick) = (&call, &pick);
         let ask = |map| async move {
-            let partitions: Vec<_> = self.view.borrow().meta.all_partitions().map(|partition| partition.id).collect();
+            let partitions: Vec<_> =
+                self.view.borrow().meta.all_partitions().map(|partition| partition.id).filter(is_asked).collect();
             let calls = partitions.iter().map(|partition| (*partition, call.clone())).collect();
             let replies = self.by(map).call_ledgers(calls, pick, deadline).await;
             partitions.into_iter().zip(replies).map(|(partition, reply)| Ok((partition, reply?))).collect()
@@ -114,10 +128,36 @@ impl Router {
 
     /// The transactions that each partition has not settled, and that may still commit.
     pub(crate) async fn intents(&self, deadline: Instant) -> Result<Vec<(PartitionId, Intent)>, AppendError> {
+        self.intents_where(&|_| true, deadline).await
+    }
+
+    pub(crate) async fn intents_where(
+        &self,
+        is_asked: &PartitionFilter<'_>,
+        deadline: Instant,
+    ) -> Result<Vec<(PartitionId, Intent)>, AppendError> {
         let pick = |reply| if let Reply::Intents(unsettled) = reply { Some(unsettled.intents) } else { None };
-        let all = self.call_all_ledgers(Call::Intents, pick, deadline).await.map_err(AppendError::nothing_written)?;
+        let all = self
+            .call_ledgers_where(is_asked, Call::Intents, pick, deadline)
+            .await
+            .map_err(AppendError::nothing_written)?;
         let all = all.into_iter().flat_map(|(partition, intents)| intents.into_iter().map(move |it| (partition, it)));
         Ok(all.filter(|(_, intent)| !intent.is_aborted).collect())
+    }
+
+    /// What a transaction's home says about it.
+    pub(crate) async fn status(&self, txn: TxnId, deadline: Instant) -> Result<Status, AppendError> {
+        let call = Call::Status { txns: vec![(txn, Stamp::MAX)], closed: None };
+        let first = |reply| if let Reply::Statuses(statuses) = reply { statuses.first().copied() } else { None };
+        self.call_ledger(txn.home, call, first, deadline).await.map_err(AppendError::nothing_written)
+    }
+
+    /// Whether `KILL TRANSACTION` has just ended it. False if its home does not answer.
+    pub(crate) fn was_killed(&self, txn: TxnId, deadline: Instant) -> BoxFuture<'_, bool> {
+        let is_kill =
+            move |record: &HomeRecord| matches!(record, HomeRecord::Aborted { txn: killed, .. } if *killed == txn);
+        let pick = move |reply| if let Reply::Open(records) = reply { Some(records.iter().any(is_kill)) } else { None };
+        Box::pin(async move { self.call_ledger(txn.home, Call::Open, pick, deadline).await.unwrap_or(false) })
     }
 
     /// What has taken effect under an idempotency key.

@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::Transaction;
-use super::outcome::status;
 use crate::control::Control;
 use crate::keeper::State;
 use crate::keys::KeyReader;
@@ -186,7 +185,7 @@ fn partition_of(control: &Control, name: &str) -> Result<PartitionId, WriteError
 }
 
 async fn is_open(control: &Control, txn: TxnId, deadline: Instant) -> Result<bool, WriteError> {
-    Ok(matches!(status(control, txn, deadline).await?, Status::Open { .. }))
+    Ok(matches!(control.router.status(txn, deadline).await.map_err(WriteError::Unwritten)?, Status::Open { .. }))
 }
 
 async fn release_if_ended(control: Control, txn: TxnId, names: Vec<String>) {

@@ -47,7 +47,7 @@ impl CommitKey {
 pub fn outcome(control: &Control, txn: TxnId, deadline: Instant) -> BoxFuture<'_, Result<Outcome, WriteError>> {
     Box::pin(async move {
         let key = CommitKey::of_transaction(txn);
-        if let Status::Open { .. } = status(control, txn, deadline).await? {
+        if let Status::Open { .. } = control.router.status(txn, deadline).await.map_err(WriteError::Unwritten)? {
             return Ok(Outcome::InProgress);
         }
         if txn.number & 1 == 0 {
@@ -88,7 +88,10 @@ pub fn list(control: &Control, deadline: Instant) -> BoxFuture<'_, Result<Vec<Op
 /// Rolls back a transaction that is listed as open. Returns whether it was.
 pub fn end(control: &Control, txn: TxnId, deadline: Instant) -> BoxFuture<'_, Result<bool, WriteError>> {
     Box::pin(async move {
-        let Status::Open { begun, .. } = status(control, txn, deadline).await? else { return Ok(false) };
+        let Status::Open { begun, .. } = control.router.status(txn, deadline).await.map_err(WriteError::Unwritten)?
+        else {
+            return Ok(false);
+        };
         let has_records = control.view().meta.has(Feature::AbortRecords);
         let op = if has_records { LedgerOp::Abort { txn } } else { LedgerOp::Abandon { txn, begun, forced: true } };
         let call = Call::Propose { op, after: begun };
@@ -106,11 +109,4 @@ pub fn end(control: &Control, txn: TxnId, deadline: Instant) -> BoxFuture<'_, Re
         }
         Ok(is_aborted)
     })
-}
-
-pub(super) async fn status(control: &Control, txn: TxnId, deadline: Instant) -> Result<Status, WriteError> {
-    let call = Call::Status { txns: vec![(txn, Stamp::MAX)], closed: None };
-    let first = |reply| if let Reply::Statuses(statuses) = reply { statuses.first().copied() } else { None };
-    let status = control.router.call_ledger(txn.home, call, first, deadline).await;
-    status.map_err(|error| WriteError::Unwritten(error.nothing_written()))
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::{Savepoint, Transaction};
 use crate::control::Control;
 use crate::keeper::State;
-use crate::route::Part;
+use crate::route::{Part, PartitionFilter};
 use crate::wait::Wait;
 use crate::write_error::WriteError;
 
@@ -188,14 +188,16 @@ impl Transaction {
         }
     }
 
-    /// The other transactions that have written to a table and may be open, with each of their partitions.
-    pub fn other_writers(
-        &self,
+    /// The other transactions that have written to a table and may be open, with each of their partitions among those asked.
+    pub fn other_writers<'a>(
+        &'a self,
         table: TableId,
+        is_asked: &'a PartitionFilter<'a>,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<Vec<(TxnId, PartitionId)>, WriteError>> {
+    ) -> BoxFuture<'a, Result<Vec<(TxnId, PartitionId)>, WriteError>> {
         Box::pin(async move {
-            let mut intents = self.control.router.intents(deadline).await.map_err(WriteError::Unwritten)?;
+            let mut intents =
+                self.control.router.intents_where(is_asked, deadline).await.map_err(WriteError::Unwritten)?;
             intents.retain(|(_, intent)| intent.tables.contains(&table) && Some(intent.txn) != self.id());
             Ok(intents.into_iter().map(|(partition, intent)| (intent.txn, partition)).collect())
         })
@@ -208,7 +210,7 @@ impl Transaction {
         table: TableId,
         deadline: Instant,
     ) -> Result<bool, WriteError> {
-        let writers = self.other_writers(table, deadline).await?;
+        let writers = self.other_writers(table, &|_| true, deadline).await?;
         for (holder, partition) in &writers {
             self.wait_for_intent(control, *holder, *partition, deadline).await?;
         }

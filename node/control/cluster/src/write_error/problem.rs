@@ -29,6 +29,7 @@ impl From<WriteError> for Problem {
             WriteError::Conflict | WriteError::Replaced { .. } | WriteError::Aborted => {
                 Self::new(Code::Conflict, error.to_string()).hint("run the transaction again")
             }
+            WriteError::Killed => Self::new(Code::Conflict, error.to_string()),
             WriteError::Deadlock { .. } => {
                 Self::new(Code::Deadlock, error.to_string()).hint("run the transaction again")
             }

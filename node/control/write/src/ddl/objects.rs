@@ -188,7 +188,7 @@ impl Planner<'_> {
                     // ALTER TABLE renames views too.
                     Some(ObjectKind::View) => vec![CatalogOp::Rename { kind: ObjectKind::View, name, to }],
                     Some(ObjectKind::Table) => {
-                        let policies = follow_rename(meta, &name, &QualifiedName::new(name.schema.clone(), &to))?;
+                        let policies = follow_rename(meta, &name, &QualifiedName::new(name.schema.clone(), &to));
                         [vec![CatalogOp::Rename { kind, name, to }], policies].concat()
                     }
                     _ => vec![CatalogOp::Rename { kind, name, to }],

@@ -267,7 +267,9 @@ pub(crate) fn temporary_name(name: &str) -> String {
 /// their reason. The rows that were written are gone with the table.
 fn creation_error(error: StatementError) -> StatementError {
     let failed = match error {
-        error @ StatementError::Write(WriteError::Aborted | WriteError::Deadlock { .. }) => return error,
+        error @ StatementError::Write(WriteError::Aborted | WriteError::Killed | WriteError::Deadlock { .. }) => {
+            return error;
+        }
         StatementError::Write(WriteError::Unwritten(error) | WriteError::Append { error, .. }) => error.failed,
         StatementError::Write(_) | StatementError::Change(_) => BTreeMap::new(),
         error => return error,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use raftduck_cluster::transaction::Transaction;
-use raftduck_model::Table;
+use raftduck_model::{PartitionId, Table};
 use raftduck_query::request::Snapshot;
 use raftduck_query::{Execution, StatementError};
 
@@ -34,8 +34,8 @@ impl KeyHolders<'_> {
         if self.ids.is_empty() {
             return Ok(false);
         }
-        let mut writers = own.other_writers(self.table.id, work.asked.deadline).await?;
-        writers.retain(|(_, partition)| self.ids.iter().any(|id| id.partition == *partition));
+        let has_some = |partition: &PartitionId| self.ids.iter().any(|id| id.partition == *partition);
+        let mut writers = own.other_writers(self.table.id, &has_some, work.asked.deadline).await?;
         if writers.is_empty() {
             return Ok(false);
         }

@@ -1,4 +1,4 @@
-//! FOR UPDATE at REPEATABLE READ: its rows must not have changed since the snapshot, or the lock would protect old values.
+//! What FOR UPDATE does besides locking.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,8 +6,9 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use futures::future::BoxFuture;
 use raftduck_cluster::write_error::WriteError;
-use raftduck_model::access::RowTest;
-use raftduck_model::catalog::{ObjectName, Target};
+use raftduck_model::TableId;
+use raftduck_model::access::{Privileges, RowTest, Securable};
+use raftduck_model::catalog::{Catalog, ObjectName, SearchPath, Target};
 use raftduck_model::ident::quote;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_query::error::internal;
@@ -16,13 +17,40 @@ use raftduck_query::names::with_named_tables;
 use raftduck_query::request::Snapshot;
 use raftduck_query::{Execution, StatementError, StatementRequest, hidden_columns};
 use raftduck_sql::ParsedStatement;
-use raftduck_sql::head::with_row_ids;
+use raftduck_sql::head::{TableLocks, with_row_ids};
 
 use super::found::{self, RowId};
 
 /// With more rows, any later commit to the table counts as a change.
 const MOST_ROWS: u64 = 1 << 17;
+const UPDATABLE: [RowTest; 2] = [RowTest::SELECT, RowTest::Using(Privileges::UPDATE)];
 
+/// The locked tables of which policies let the session update fewer rows than it reads.
+pub fn restricted_tables(
+    catalog: &Catalog,
+    path: &SearchPath,
+    locks: &TableLocks,
+) -> Result<Vec<TableId>, StatementError> {
+    let mut restricted = Vec::new();
+    for table in locks.tables.iter().filter_map(|name| catalog.find_table(name, path)) {
+        let on = Securable::relation(&table.qualified_name());
+        let condition = |tests| catalog.access.condition(&path.rights, &on, tests);
+        if condition(&UPDATABLE) == condition(&[RowTest::SELECT]) {
+            continue;
+        }
+        let count = |names: &[ObjectName]| {
+            names.iter().filter(|name| catalog.find_table(name, path).is_some_and(|it| it.id == table.id)).count()
+        };
+        if count(&locks.all_relations) > count(&locks.tables) {
+            let what = format!("policies would give {on} different rows with and without FOR UPDATE");
+            return Err(StatementError::refused(what, "lock it wherever the statement reads it, or use LOCK TABLE"));
+        }
+        restricted.push(table.id);
+    }
+    Ok(restricted)
+}
+
+/// At REPEATABLE READ, the rows must not have changed since the snapshot, or the lock would protect old values.
 /// Call it once the statement's transaction has locked the table.
 pub fn check_unchanged<'a>(work: Execution<'a>, name: &'a ObjectName) -> BoxFuture<'a, Result<(), StatementError>> {
     Box::pin(async move {
@@ -36,12 +64,8 @@ pub fn check_unchanged<'a>(work: Execution<'a>, name: &'a ObjectName) -> BoxFutu
         }
         let (with_ids, exposed) = hidden_columns::expose(&view, table);
         let (with_ids, stand_in) = (Arc::new(with_ids), exposed.qualified_name());
-        let guard = Arc::new(Target {
-            table: table.qualified_name(),
-            stand_in,
-            tests: vec![RowTest::SELECT],
-            flags: Vec::new(),
-        });
+        let guard =
+            Arc::new(Target { table: table.qualified_name(), stand_in, tests: UPDATABLE.to_vec(), flags: Vec::new() });
         let read = |sql: String| {
             let (mut asked, view) =
                 (StatementRequest { max_rows: Some(MOST_ROWS), ..work.asked.for_part(&sql) }, &with_ids);

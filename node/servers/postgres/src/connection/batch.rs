@@ -12,7 +12,7 @@ use raftduck_postgres_codec::command::{ALL_ROWS, Command, Destination};
 use super::Connection;
 use super::portal::{Portal, Prepared, State};
 use crate::backend::{Query, counted_tag};
-use crate::error::{Result, from_core};
+use crate::error::Result;
 use crate::socket::BUFFER_BYTES;
 
 const MOST_RUNS: usize = 4 << 10;
@@ -116,7 +116,6 @@ impl Connection {
         let params = |(_, portal): &(_, Portal)| {
             if let State::Bound(params) = &portal.state { params.clone() } else { Vec::new() }
         };
-        let merged = self.backend.session.execute_batch(&query.statement, runs.iter().map(params).collect());
-        self.client.writing(async { merged.await.map_err(from_core) }).await
+        self.client.writing(self.backend.execute_batch(query, runs.iter().map(params).collect())).await
     }
 }
