@@ -141,7 +141,12 @@ class Emulation(Postgres):
         status = session.connection.info.transaction_status
         if status == TransactionStatus.IDLE:
             self.began.pop(step.session, None)
-        if step.has(ROW_LOCK) or step.has(WRITE) or step.has("(?i)^(LOCK|ALTER|DROP|TRUNCATE)|advisory"):
+        if step.has("(?i)^REFRESH") and step.session not in self.began:
+            self.used.add("REFRESH")
+            self.space[SETUP].rows(sql)
+            # It still takes the transaction's snapshot.
+            sql = "DO 'BEGIN END'"
+        elif step.has(ROW_LOCK) or step.has(WRITE) or step.has("(?i)^(LOCK|ALTER|DROP|TRUNCATE)|advisory"):
             self.began.setdefault(step.session, time.monotonic())
         elif step.has("(?i)^SELECT") and status == TransactionStatus.INTRANS:
             self.used.add("QUERIES")

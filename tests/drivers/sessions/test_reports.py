@@ -23,6 +23,7 @@ CASES = {
         g: SELECT * FROM t WHERE id = (SELECT max(id) FROM t) FOR UPDATE -> 0A000""",
     "a division that waited follows a new type": f"""{TABLE}; ALTER TABLE t ALTER v TYPE float8
         a: BEGIN; ALTER TABLE t ALTER v TYPE int
+        b: SET postgres_semantics = on
         b: UPDATE t SET v = v / 4 * 4 WHERE id = 1 -> waits
         a: COMMIT
         b:
@@ -62,10 +63,10 @@ def test_script(space, case):
 
 
 def test_a_prepared_statement_follows_a_new_type(space):
-    play(space, "a: CREATE TABLE t (v float8); INSERT INTO t VALUES (10)")
+    play(space, "a: SET postgres_semantics = on; CREATE TABLE t (v float8); INSERT INTO t VALUES (10)")
     space["a"].connection.pgconn.prepare(b"p", b"UPDATE t SET v = v / 4 * 4")
     play(space, "a: ALTER TABLE t ALTER v TYPE int")
-    space["a"].connection.pgconn.exec_prepared(b"p")
+    space["a"].connection.pgconn.exec_prepared(b"p", [])
     play(space, "a: SELECT v FROM t -> (8)")
 
 

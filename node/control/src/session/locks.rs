@@ -67,7 +67,10 @@ impl Session {
     pub(super) async fn wait_for_new_columns(&self, asked: &StatementRequest) -> Result<(), Problem> {
         let meta = self.control().view().meta.clone();
         let table = asked.head.written_table().and_then(|name| meta.find_table(name, &self.search_path()));
-        if let Some(table) = table.filter(|table| table.is_provisional()) {
+        let committed = self.gateway().control.view().meta.clone();
+        if let Some(table) =
+            table.filter(|old| committed.stored_table(old.id).is_some_and(|new| new.version > old.version))
+        {
             let (control, started) =
                 (&self.waiting(Some(asked)), self.in_transaction(|open| open.started.clone()).flatten());
             wait_for_table(control, started.as_deref(), table.id, Claim::Shared, asked.deadline).await?;
