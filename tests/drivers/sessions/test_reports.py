@@ -3,12 +3,31 @@
 from functools import partial
 
 import pytest
-from test_cases import SNAPSHOT, TABLE, play, table_of
+from test_cases import EXPIRING, ROLLUP, SNAPSHOT, TABLE, play, table_of
 from workspace import PATIENCE, Workspace
 
 PROTECTED = f"{TABLE}; ALTER TABLE t ENABLE ROW LEVEL SECURITY"
+ARCHIVE = f"{TABLE}; CREATE TABLE u (id int PRIMARY KEY, v int)"
+COPY_ALL = "WITH i AS (INSERT INTO u SELECT * FROM t RETURNING id)"
 
 CASES = {
+    "an uncommitted history protects its table": f"""a: {EXPIRING("t")}
+        a: BEGIN
+        {ROLLUP}
+        b: DROP TABLE t -> waits
+        a: COMMIT
+        b: -> refused""",
+    "a new history waits for the drop of its table": f"""a: {EXPIRING("t")}
+        b: BEGIN; DROP TABLE t
+        {ROLLUP} -> waits
+        b: COMMIT
+        a: -> 42P01""",
+    "all parts of a WITH run again after a conflict": f"""{ARCHIVE}
+        a: BEGIN; UPDATE t SET v = 11 WHERE id = 1
+        b: {COPY_ALL} DELETE FROM t WHERE id < 9 -> waits
+        a: COMMIT
+        b: -> 2 changed
+        b: SELECT * FROM u -> (1, 11), (2, 20)""",
     "IF NOT EXISTS waits for the drop of its index": f"""{TABLE}; CREATE UNIQUE INDEX i ON t (v)
         a: BEGIN; DROP INDEX i
         b: CREATE UNIQUE INDEX IF NOT EXISTS i ON t (v) -> waits
@@ -98,3 +117,28 @@ def test_an_untyped_parameter_gets_its_type_after_the_wait(space, case):
     play(space, "a: COMMIT")
     insert.result(PATIENCE)
     play(space, f"a: SELECT v FROM t -> ({value})")
+
+
+@table_of(
+    write="DELETE FROM t WHERE id < 9 RETURNING id",
+    query=", d AS (DELETE FROM t WHERE id < 9 RETURNING id) SELECT id FROM d JOIN t USING (id)",
+)
+def test_the_parts_of_a_with_share_a_snapshot(space, case):
+    play(space, f"""{ARCHIVE}
+        a: BEGIN; INSERT INTO u VALUES (1, 0)
+        b: {COPY_ALL} {case} -> waits
+        c: INSERT INTO t VALUES (3, 30)
+        a: ROLLBACK
+        b: -> (1), (2)
+        b: SELECT * FROM t -> (3, 30)""")
+
+
+def test_a_with_ends_beside_faster_writers(space):
+    play(space, f"{ARCHIVE}; INSERT INTO u FROM t")
+    slow = space["b"].send("WITH x AS (UPDATE u SET v = v + 1 RETURNING id) UPDATE t SET v = v + 1 WHERE id IN (FROM x)")
+    updates = 0
+    while not slow.done() and updates < 1000:
+        play(space, "a: UPDATE t SET v = v + 1 WHERE id = 1")
+        updates += 1
+    assert slow.done()
+    play(space, f"b: -> 2 changed\nb: SELECT t.v, u.v FROM t JOIN u USING (id) WHERE id = 1 -> ({11 + updates}, 11)")

@@ -128,6 +128,10 @@ async fn parameters_and_results_have_their_types() -> Result<()> {
 
     client.batch_execute("ALTER TABLE t ADD COLUMN more INTEGER").await?;
     assert_eq!(refusal(client.query(&select, &[&time]).await)?.message(), "cached plan must not change result type");
+    client.batch_execute("ALTER TABLE t ADD COLUMN last INTEGER").await?;
+    let all = client.prepare("SELECT * FROM t").await?;
+    client.batch_execute("ALTER TABLE t DROP more; ALTER TABLE t ADD more INTEGER").await?;
+    assert_eq!(sqlstate(client.query(&all, &[]).await)?, "0A000", "the same types in other columns");
     let error = refusal(client.batch_execute("SELECT 'é'; SELECT nope FROM t").await)?;
     assert_eq!((error.code().code(), error.position()), ("42703", Some(&ErrorPosition::Original(20))));
 

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use raftduck_cluster::transaction::{Claim, wait_for_table};
+use raftduck_cluster::write_error::WriteError;
 use raftduck_duckdb::Scratch;
 use raftduck_model::catalog::{
     CatalogOp, Definition, History, Incremental, Materialization, ObjectKind, ObjectName, QualifiedName, Refresh,
@@ -48,10 +50,14 @@ pub fn create(work: Execution<'_>, head: CreateMaterializedView) -> BoxFuture<'_
         let replaces = head.existing == Existing::Replace && meta.object(ObjectKind::View, &name).is_some();
         let history =
             history.filter(|_| !is_kept).map(|columns| create_table(&materialization, Storage::History, columns));
+        let lock = match &materialization.refresh {
+            Refresh::Incremental(it) if history.is_some() => guard_source(work, &meta, &it.source).await?,
+            _ => None,
+        };
         let key = materialization.key.clone();
         let view = View { materialization: Some(Box::new(materialization)), ..view };
         let mut ops = ddl::objects::creation(work, &meta, name.clone(), Definition::View(view.clone()), head.existing)?;
-        ops.extend(history);
+        ops.extend(history.into_iter().chain(lock));
         // A transaction's view runs its query until it is filled, after the commit.
         let is_filled = head.with_data && work.asked.call.transaction.is_none();
         if is_filled && replaces {
@@ -63,6 +69,22 @@ pub fn create(work: Execution<'_>, head: CreateMaterializedView) -> BoxFuture<'_
         }
         Ok(DdlAnswer { elapsed_ms: work.asked.call.meter.elapsed_ms(), ..done })
     })
+}
+
+/// A history restricts the changes of its table, but a transaction's view is hidden from others, and so are its changes.
+/// So this waits for those, and returns the lock that a transaction needs.
+async fn guard_source(
+    work: Execution<'_>,
+    meta: &Meta,
+    source: &QualifiedName,
+) -> Result<Option<CatalogOp>, WriteError> {
+    let transaction = work.asked.call.transaction.as_deref();
+    if let Some(table) = meta.table_named(source)
+        && wait_for_table(work.control, transaction, table.id, Claim::Exclusive, work.asked.deadline).await?
+    {
+        return Err(WriteError::Outdated);
+    }
+    Ok(transaction.map(|_| CatalogOp::Lock { table: source.clone() }))
 }
 
 /// Creates and fills a temporary copy of the view, and returns its name. The view gets its rows, which go with the key.

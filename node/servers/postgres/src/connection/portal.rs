@@ -31,15 +31,15 @@ pub(super) struct Prepared {
     pub declared: Vec<Option<Type>>,
     /// Known once the statement was described, or if the client has declared all types.
     pub parameters: Mutex<Option<Arc<[Parameter]>>>,
-    /// The types of the columns as they were last described. Clients decode later results by them.
-    pub described: Mutex<Option<Vec<Type>>>,
+    /// The columns as they were last described. Clients decode later results by them.
+    pub described: Mutex<Option<Vec<Column>>>,
     pub bytes: usize,
     pub _memory: Reservation,
 }
 
 impl Prepared {
     pub(super) fn remember_columns(&self, columns: &[Column]) {
-        *self.described.lock() = Some(columns.iter().map(|column| column.ty.clone()).collect());
+        *self.described.lock() = Some(columns.to_vec());
     }
 
     /// Gives the columns of a result the types that the client expects.
@@ -47,14 +47,16 @@ impl Prepared {
         let Some(described) = &*self.described.lock() else { return Ok(()) };
         // The values of parameters can change the type of a number, or give one to what was described as text.
         let is_number = |ty: &Type| matches!(*ty, Type::INT2 | Type::INT4 | Type::INT8 | Type::NUMERIC | Type::FLOAT8);
-        let fits = |(column, ty): (&Column, &Type)| {
-            column.ty == *ty
-                || !self.declared.is_empty() && (*ty == Type::TEXT || is_number(ty) && is_number(&column.ty))
+        // One FETCH may serve several cursors.
+        let is_fetch = matches!(self.command, Command::Local(_));
+        let fits = |(column, Column { name, ty, .. }): (&Column, &Column)| {
+            let converts = !self.declared.is_empty() && (*ty == Type::TEXT || is_number(ty) && is_number(&column.ty));
+            (column.ty == *ty || converts) && (column.name == *name || is_fetch)
         };
         if columns.len() != described.len() || !columns.iter().zip(described).all(fits) {
             return Err(Error::result_type_changed());
         }
-        columns.iter_mut().zip(described).for_each(|(column, ty)| column.ty = ty.clone());
+        columns.iter_mut().zip(described).for_each(|(column, described)| column.ty = described.ty.clone());
         Ok(())
     }
 }
