@@ -130,8 +130,11 @@ async fn parameters_and_results_have_their_types() -> Result<()> {
     assert_eq!(refusal(client.query(&select, &[&time]).await)?.message(), "cached plan must not change result type");
     client.batch_execute("ALTER TABLE t ADD COLUMN last INTEGER").await?;
     let all = client.prepare("SELECT * FROM t").await?;
+    let update = client.prepare("UPDATE t SET x = 2 RETURNING *").await?;
     client.batch_execute("ALTER TABLE t DROP more; ALTER TABLE t ADD more INTEGER").await?;
     assert_eq!(sqlstate(client.query(&all, &[]).await)?, "0A000", "the same types in other columns");
+    assert_eq!(sqlstate(client.query(&update, &[]).await)?, "0A000");
+    assert_eq!(lines(&client, "SELECT x FROM t").await?, ["0.1"], "drivers run it again after that error");
     let error = refusal(client.batch_execute("SELECT 'é'; SELECT nope FROM t").await)?;
     assert_eq!((error.code().code(), error.position()), ("42703", Some(&ErrorPosition::Original(20))));
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pgwire::messages::extendedquery::PortalSuspended;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, NoticeResponse};
-use raftduck_control::{Refused, TransactionStatus};
+use raftduck_control::{Code, Problem, Refused, TransactionStatus};
 use raftduck_postgres_codec::command::{self, Command, Destination, Direction, Local, forward_only};
 use raftduck_postgres_codec::lexer::Lexer;
 use raftduck_postgres_codec::parameter::{self, Parameter};
@@ -15,7 +15,7 @@ use super::Connection;
 use super::portal::{Portal, Prepared, State};
 use crate::backend::{Executed, counted_tag};
 use crate::cursor::Cursor;
-use crate::error::{Error, Result, sqlstate};
+use crate::error::{Error, Result, from_core, sqlstate};
 
 /// An estimate of the memory of a parsed statement, per byte of its text.
 const PARSED_BYTES: usize = 8;
@@ -76,20 +76,21 @@ impl Connection {
     /// Sends the description of a portal's rows, and returns whether it has any. The statement starts here, which saves
     /// planning it twice.
     pub(super) async fn describe_portal(&mut self, portal: &mut Portal) -> Result<bool> {
+        let version = self.backend.session.catalog_version();
         match &portal.prepared.clone().command {
             Command::Query(query, Destination::Client) if query.statement.returns_rows() => self.start(portal).await?,
             Command::Local(Local::Fetch { cursor, .. }) => {
                 let columns = self.cursor_columns(cursor).await?;
                 let formats = portal.formats.as_deref().or(self.portals.get(cursor)?.formats.as_deref());
                 self.client.describe_rows(&columns, formats.unwrap_or_default())?;
-                portal.prepared.remember_columns(&columns);
+                portal.prepared.remember_columns(&columns, version);
                 return Ok(true);
             }
             _ => {}
         }
         let State::Open(cursor) = &portal.state else { return Ok(false) };
         self.client.describe_rows(&cursor.columns, portal.formats.as_deref().unwrap_or_default())?;
-        portal.prepared.remember_columns(&cursor.columns);
+        portal.prepared.remember_columns(&cursor.columns, version);
         Ok(true)
     }
 
@@ -103,12 +104,23 @@ impl Connection {
             Command::Local(Local::Empty) => return self.client.socket.send(EmptyQueryResponse::new()),
             Command::Local(local) => self.run_local(local, portal, limit).await?,
             Command::Query(query, _) => {
+                let (version, writes) = (self.backend.session.catalog_version(), !query.statement.is_read_only());
+                if writes && matches!(portal.state, State::Bound(_)) && portal.prepared.may_have_other_columns(version)
+                {
+                    // Drivers run a statement again if its columns have changed, so that error has to undo it.
+                    self.begin_implicit_transaction();
+                }
                 self.start(portal).await?;
                 match &mut portal.state {
                     State::Done(tag) => std::mem::take(tag),
                     State::Open(cursor) => {
                         self.check_not_failed()?;
-                        portal.prepared.conform(&mut cursor.columns)?;
+                        let is_committed =
+                            writes && self.status() == TransactionStatus::Idle && !self.in_implicit_transaction;
+                        let conformed = portal
+                            .prepared
+                            .conform(&mut cursor.columns, version..=self.backend.session.catalog_version());
+                        conformed.map_err(|error| if is_committed { not_returned() } else { error })?;
                         let (formats, zone) = (portal.formats.as_deref().unwrap_or_default(), self.time_zone());
                         let rows = self.client.send_rows(cursor, limit, formats, &zone).await?;
                         if rows == limit {
@@ -235,7 +247,8 @@ impl Connection {
         self.client.skip_rows(cursor, distance - count).await?;
         let rows = match fetch {
             Some(fetch) => {
-                fetch.prepared.conform(&mut cursor.columns)?;
+                let version = self.backend.session.catalog_version();
+                fetch.prepared.conform(&mut cursor.columns, version..=version)?;
                 self.client.send_rows(cursor, count, &formats, &zone).await?
             }
             None => self.client.skip_rows(cursor, count).await?,
@@ -271,4 +284,9 @@ impl Connection {
 
 fn no_rows() -> Error {
     Error::unsupported("COPY TO and cursors need a statement that returns rows")
+}
+
+fn not_returned() -> Error {
+    let detail = "the statement has taken effect, but its result no longer has the columns with which it was prepared";
+    from_core(Problem::new(Code::NotReturned, detail).hint("do not send it again: query the rows"))
 }

@@ -85,6 +85,7 @@ impl Connection {
             has_rows
         } else {
             let prepared = self.statements.get(&name)?.clone();
+            let version = self.backend.session.catalog_version();
             let known = prepared.parameters.lock().clone().filter(|_| !self.batch.is_empty());
             let (parameters, columns) = match known {
                 Some(parameters) => (parameters, None),
@@ -93,7 +94,7 @@ impl Connection {
             let oids = parameters.iter().map(|parameter| parameter.ty.oid());
             self.client.socket.send(ParameterDescription::new(oids.collect()))?;
             if let Some(columns) = &columns {
-                prepared.remember_columns(columns);
+                prepared.remember_columns(columns, version);
                 self.client.describe_rows(columns, &[])?;
             }
             columns.is_some()

@@ -1,6 +1,7 @@
 //! What a client keeps on the server: prepared statements and portals.
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -32,31 +33,45 @@ pub(super) struct Prepared {
     /// Known once the statement was described, or if the client has declared all types.
     pub parameters: Mutex<Option<Arc<[Parameter]>>>,
     /// The columns as they were last described. Clients decode later results by them.
-    pub described: Mutex<Option<Vec<Column>>>,
+    pub described: Mutex<Option<Described>>,
     pub bytes: usize,
     pub _memory: Reservation,
 }
 
+pub(super) struct Described {
+    columns: Vec<Column>,
+    /// The last version of the catalog for which they were right.
+    catalog_version: u64,
+}
+
 impl Prepared {
-    pub(super) fn remember_columns(&self, columns: &[Column]) {
-        *self.described.lock() = Some(columns.to_vec());
+    pub(super) fn remember_columns(&self, columns: &[Column], catalog_version: u64) {
+        *self.described.lock() = Some(Described { columns: columns.to_vec(), catalog_version });
     }
 
-    /// Gives the columns of a result the types that the client expects.
-    pub(super) fn conform(&self, columns: &mut [Column]) -> Result<()> {
-        let Some(described) = &*self.described.lock() else { return Ok(()) };
+    pub(super) fn may_have_other_columns(&self, catalog_version: u64) -> bool {
+        self.described.lock().as_ref().is_some_and(|described| described.catalog_version != catalog_version)
+    }
+
+    /// Gives the columns of a result the types that the client expects. `versions` are those of the catalog before and
+    /// after the statement's start.
+    pub(super) fn conform(&self, columns: &mut [Column], versions: RangeInclusive<u64>) -> Result<()> {
+        let Some(Described { columns: described, catalog_version }) = &mut *self.described.lock() else {
+            return Ok(());
+        };
         // The values of parameters can change the type of a number, or give one to what was described as text.
         let is_number = |ty: &Type| matches!(*ty, Type::INT2 | Type::INT4 | Type::INT8 | Type::NUMERIC | Type::FLOAT8);
-        // One FETCH may serve several cursors.
-        let is_fetch = matches!(self.command, Command::Local(_));
+        // They can change a name too, and one FETCH may serve several cursors.
+        let ignores_names = catalog_version == versions.end() || matches!(self.command, Command::Local(_));
         let fits = |(column, Column { name, ty, .. }): (&Column, &Column)| {
             let converts = !self.declared.is_empty() && (*ty == Type::TEXT || is_number(ty) && is_number(&column.ty));
-            (column.ty == *ty || converts) && (column.name == *name || is_fetch)
+            (column.ty == *ty || converts) && (column.name == *name || ignores_names)
         };
-        if columns.len() != described.len() || !columns.iter().zip(described).all(fits) {
+        if columns.len() != described.len() || !columns.iter().zip(&*described).all(fits) {
             return Err(Error::result_type_changed());
         }
         columns.iter_mut().zip(described).for_each(|(column, described)| column.ty = described.ty.clone());
+        *catalog_version = *versions.start();
         Ok(())
     }
 }
