@@ -170,19 +170,19 @@ def minio(folder):
 
 
 class Cluster(Database):
-    """Three workers and two gateways. Statements go to the gateway that `server` names."""
+    """Some workers and two gateways. Statements go to the gateway that `server` names."""
 
-    def __init__(self, stack, folder, flags, port=BASE_PORT, bootstrap=()):
+    def __init__(self, stack, folder, flags, port=BASE_PORT, bootstrap=(), workers=3):
         (folder / "secret").write_text(SECRET + SECRET)
         secret, self.port = f"--cluster-token-file={folder}/secret", port
-        stores = ",".join(f"127.0.0.1:{port + number}" for number in range(2, 5))
+        stores = ",".join(f"127.0.0.1:{port + number}" for number in range(2, 2 + workers))
         keys = {"RAFTDUCK_TOKEN": SECRET, "AWS_ACCESS_KEY_ID": "admin", "AWS_SECRET_ACCESS_KEY": SECRET}
 
         def start(role, port, *more):
             command = [RAFTDUCK, role, f"--listen=127.0.0.1:{port}", "--memory=1GiB", secret, *more]
             return stack.enter_context(Daemon(folder, port, command, **keys))
 
-        self.workers = [start("worker", own, f"--data={own}") for own in range(port + 2, port + 5)]
+        self.workers = [start("worker", own, f"--data={own}") for own in range(port + 2, port + 2 + workers)]
         call(RAFTDUCK, "bootstrap", "--stores", stores, "--cluster-uuid", uuid4(), secret, *bootstrap)
         self.gateways = []
         for own in port, port + 1:

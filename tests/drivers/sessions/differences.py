@@ -14,6 +14,7 @@ class Allowed(Enum):
     NAMES = "views, and a policy's other tables, are found by name"
     REPLACED = "REPEATABLE READ gives 40001 for a table or column that was replaced since the snapshot"
     REWRITTEN = "AT a time before the table was replaced or rewritten gives 72000"
+    HIDDEN_ROWS = "an upsert fails for a row that policies hide, even if its WHERE would leave that alone"
     ORDER = "order of arrival holds for each row, table or lock, not between them"
 
 

@@ -16,7 +16,7 @@ def server_options(description):
     add("program", type=Path)
     add("--jobs", type=int, default=8, help="how many scripts run at once")
     add("--base-port", default=os.environ.get("DRIVERS_BASE_PORT", "17080"), help="uses this plus 400 to 430")
-    add("--replication", type=int, default=3, help="1 takes less CPU time")
+    add("--workers", type=int, default=3, help="1 takes less CPU time")
     return parser
 
 
@@ -32,7 +32,7 @@ def launch(options):
 
     with (
         TemporaryDirectory() as folder,
-        Testbed(Path(folder), options.replication) as testbed,
+        Testbed(Path(folder), options.workers) as testbed,
         fast_postgres(Path(folder)) as postgres,
     ):
         yield testbed, postgres

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from differences import Allowed, Undefined, emulate
 from steps import SETUP, TABLES, Step
-from workspace import Outcome, ends
+from workspace import GUEST, Outcome, ends
 
 DROP_TABLES = f"DROP TABLE IF EXISTS {', '.join(TABLES)}"
 WAITS = """SELECT pid, pg_blocking_pids(pid), locktype, mode, concat(relation, transactionid, objid)
@@ -234,6 +234,11 @@ class Oracle:
         require(error != "55P03" or self.holders(step, "locked", "stored"), Allowed.STORED_CHANGES)
         if step.has("NOWAIT|pg_try"):
             require(all(it.step.target != step.target for it in self.running.values()), Allowed.ORDER)
+        has_policies = step.session == GUEST and any(it.step.has("ENABLE ROW LEVEL SECURITY") for it in self.events)
+        if has_policies and step.has("DO UPDATE"):
+            # A row may be both hidden and changed.
+            require(error != "40001", Undefined.RACE)
+            require(error or event.outcome.count == step.sql.count("), (") + 1, Allowed.HIDDEN_ROWS)
         if error and step.kind == "write" and self.holders(step, "stored"):
             # With its checks in another order, it would have waited first.
             require(error == "23505" and self.claims_one_key(step), Undefined.RACE)

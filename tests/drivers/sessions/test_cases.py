@@ -418,3 +418,26 @@ def test_a_short_statement_timeout_is_no_outage(space):
     for sql in ["LOCK TABLE t", "DELETE FROM t WHERE id = 1"] * 5:
         assert space["b"].run(f"BEGIN; {sql}").error != "58000"
         play(space, "b: ROLLBACK")
+
+
+def test_a_locker_that_lets_a_writer_pass_keeps_its_place(space):
+    play(space, f"""{TABLE}
+        a: BEGIN; UPDATE t SET v = 11 WHERE id = 1
+        b: BEGIN; LOCK TABLE t -> waits
+        c: UPDATE t SET v = v * 2 -> waits
+        a: SAVEPOINT s; LOCK TABLE t; DELETE FROM t; ROLLBACK TO s
+        sleep: 1
+        a: LOCK TABLE t; COMMIT
+        b:
+        b: UPDATE t SET v = v + 1; COMMIT
+        c: -> 2 changed
+        a: SELECT v FROM t -> (24), (42)""")
+
+
+def test_of_two_writers_that_lock_their_table_one_fails(space):
+    play(space, f"""{TABLE}
+        a: BEGIN; UPDATE t SET v = 11 WHERE id = 1
+        b: BEGIN; UPDATE t SET v = 21 WHERE id = 2
+        a: LOCK TABLE t -> waits
+        b: LOCK TABLE t -> 40P01
+        a:""")

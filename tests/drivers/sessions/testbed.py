@@ -10,10 +10,10 @@ PARTITIONS = 2
 
 
 class Testbed(ExitStack):
-    def __init__(self, folder, replication=3):
+    def __init__(self, folder, workers=3):
         super().__init__()
-        self.folder, self.kills = folder, 0
-        self.layout = [f"--partitions={PARTITIONS}", f"--replication={replication}"]
+        self.folder, self.workers, self.kills = folder, workers, 0
+        self.layout = [f"--partitions={PARTITIONS}", f"--replication={min(workers, 3)}"]
 
     def __enter__(self):
         (self.folder / "backups").mkdir()
@@ -28,7 +28,7 @@ class Testbed(ExitStack):
         data = self.folder / "cluster"
         data.mkdir()
         flags = [f"--location=backups={self.folder}/backups", "--keep-dropped=1s"]
-        self.cluster = Cluster(self, data, flags, bootstrap=self.layout)
+        self.cluster = Cluster(self, data, flags, bootstrap=self.layout, workers=self.workers)
         self.partitions = PARTITIONS
         self.ports = [gateway.port + 5 for gateway in self.cluster.gateways]
         self.await_gateways("FROM raftduck.transactions")

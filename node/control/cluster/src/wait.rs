@@ -87,6 +87,10 @@ impl<'a> Wait<'a> {
         self.place = Some((partition, ticket));
     }
 
+    pub(crate) fn queue_for_table(&mut self, table: TableId, claim: Claim) {
+        self.queue_for(bucket_of(self.control, table.0.into()), Resource::Table(table), claim, false);
+    }
+
     /// Waits for those ahead in the queue, and keeps the place.
     pub(crate) fn for_turn(&mut self) -> BoxFuture<'_, Result<(), WriteError>> {
         Box::pin(async move {
@@ -145,7 +149,7 @@ impl<'a> Wait<'a> {
 
     /// Waits until no other transaction has locked the table, or has come first with a claim that excludes this one.
     pub(crate) fn for_table(&mut self, table: TableId, claim: Claim) -> BoxFuture<'_, Result<(), WriteError>> {
-        self.queue_for(bucket_of(self.control, table.0.into()), Resource::Table(table), claim, false);
+        self.queue_for_table(table, claim);
         let own = self.party.id;
         Box::pin(self.for_catalog(move |meta| meta.holder(table).filter(|holder| *holder != own)))
     }

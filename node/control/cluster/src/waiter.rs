@@ -15,6 +15,8 @@ use crate::route::Router;
 
 /// A ticket that is not given up in this time expires by itself.
 const DEQUEUE_TIME: Duration = Duration::from_secs(1);
+/// How often a statement undoes itself to break a cycle. Without a limit, two could do so for ever.
+const MOST_YIELDS: u32 = 3;
 
 /// What a session says about the waits of a statement.
 #[derive(Default)]
@@ -41,7 +43,7 @@ pub struct Waiter {
 struct State {
     /// The catalog's version when the current attempt began, and the time. None if the statement cannot begin again.
     attempt: Option<(u64, Instant)>,
-    has_yielded: bool,
+    yields: u32,
     /// Whether it passes those in the queues, since one of them waits for it.
     jumps_queues: bool,
     /// The partitions in whose queues it may have places.
@@ -68,10 +70,9 @@ impl Waiter {
         self.state.lock().attempt.map(|(_, began)| began.elapsed()).unwrap_or_default()
     }
 
-    /// A statement undoes itself only once to break a deadlock. Otherwise two could do so for ever.
     pub(crate) fn may_yield(&self) -> bool {
         let state = self.state.lock();
-        state.attempt.is_some() && !state.has_yielded
+        state.attempt.is_some() && state.yields < MOST_YIELDS
     }
 
     /// What it is known by in the queues. None if it passes them.
@@ -84,7 +85,7 @@ impl Waiter {
     }
 
     pub(crate) fn note_yield(&self) {
-        self.state.lock().has_yielded = true;
+        self.state.lock().yields += 1;
     }
 
     /// Returns whether the epoch is new. The holder may have rolled back to a savepoint then.

@@ -109,8 +109,9 @@ impl Transaction {
             waited => return waited,
         }
         let meta = self.control.view().meta.clone();
+        let has_locked_tables = self.draft.lock().has_changes_since(start.step);
         let has_taken_locks = self.tables_since(start).into_iter().any(|table| meta.holder(table).is_some())
-            || self.draft.lock().has_changes_since(start.step)
+            || has_locked_tables
             || self.lock_history.lock().len() > start.locks;
         if !has_taken_locks {
             return wait_for(&mut wait).await;
@@ -118,7 +119,9 @@ impl Transaction {
         // The cycle ends now, however long the rollback takes.
         drop(wait);
         waiter.note_yield();
-        waiter.leave_queues();
+        if !has_locked_tables {
+            waiter.leave_queues();
+        }
         self.roll_back_to(start, deadline).await?;
         wait_for(&mut Wait::new(control, self.party(), deadline)).await?;
         Err(WriteError::Outdated)
@@ -211,8 +214,16 @@ impl Transaction {
         deadline: Instant,
     ) -> Result<bool, WriteError> {
         let writers = self.other_writers(table, &|_| true, deadline).await?;
+        let has_lock = self.id().is_some() && self.control.view().meta.holder(table) == self.id();
         for (holder, partition) in &writers {
-            self.wait_for_intent(control, *holder, *partition, deadline).await?;
+            let wait_for: &WaitFor<'_> = &|wait| {
+                if has_lock {
+                    // If it has to give the lock back, it is still ahead of those that have come since.
+                    wait.queue_for_table(table, Claim::Exclusive);
+                }
+                wait.for_intent(*holder, *partition)
+            };
+            self.wait(control, deadline, wait_for).await?;
         }
         Ok(!writers.is_empty())
     }
