@@ -65,6 +65,16 @@ CASES = {
         b: UPDATE t SET v = v + 1 -> waits
         a: COMMIT
         b: -> 2 changed""",
+    "an upsert waits for the delete of a hidden row": f"""{UNIQUE}; UPDATE t SET id = 2; {POLICY("t")}
+        a: BEGIN; DELETE FROM t
+        g: INSERT INTO t VALUES (3, 10) ON CONFLICT (k) DO UPDATE SET k = 10 -> waits
+        a: COMMIT
+        g: -> 1 changed""",
+    "an upsert checks its row after the wait": f"""{TABLE}; ALTER TABLE t ADD CHECK (v >= 0)
+        a: BEGIN; UPDATE t SET v = 100
+        b: INSERT INTO t VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET v = t.v - 50 RETURNING v -> waits
+        a: COMMIT
+        b: -> (50)""",
     "a new policy locks its table": f"""{TABLE}
         a: BEGIN; {POLICY("t")}
         g: DELETE FROM t RETURNING * -> waits

@@ -147,7 +147,10 @@ impl Resolver {
         wanted: &BTreeSet<u32>,
     ) -> Result<Resolved, StatementError> {
         'again: loop {
-            let resolved = self.resolve(work, rows, wanted.iter().copied().collect()).await?;
+            let resolved = match self.resolve(work, rows, wanted.iter().copied().collect()).await {
+                Err(_) if Box::pin(self.wait_for_stored_rows(work, atomic, rows)).await? => continue,
+                resolved => resolved?,
+            };
             let replaced = BTreeSet::from_iter(resolved.writes.values().filter_map(|(_, id)| *id));
             for (key, FoundRows { ids, values, .. }) in self.arbiters.iter().zip(&resolved.met) {
                 let all = KeyHolders { table: &self.table, key, values, ids: ids.iter().flatten().copied().collect() };
@@ -168,6 +171,23 @@ impl Resolver {
             }
             return Ok(resolved);
         }
+    }
+
+    /// A policy or constraint may have refused the update of a row that an open transaction has changed. Returns whether
+    /// to look again.
+    async fn wait_for_stored_rows(
+        &self,
+        work: Execution<'_>,
+        atomic: &Atomic<'_>,
+        rows: &RecordBatch,
+    ) -> Result<bool, StatementError> {
+        let Some(key) = self.arbiters.first().filter(|_| self.update.is_some() && work.asked.may_go_on()) else {
+            return Ok(false);
+        };
+        let FoundRows { ids, values, .. } =
+            lookup::stored_rows_in(work, Snapshot::Newest, &self.table, key, &with_whole_key(rows, key)?).await?;
+        let holders = KeyHolders { table: &self.table, key, values: &values, ids: ids.into_iter().flatten().collect() };
+        holders.wait_for_deleter(work, &atomic.transaction).await
     }
 
     /// Writes the new rows that are `left`, and leaves those that have met a conflict. Returns what is written.
