@@ -184,6 +184,8 @@ class Oracle:
             case "write":
                 rivals = [it.step for it in self.running.values() if it.waits_for_row and it.step.target == step.target]
                 require(all(map(self.claims_one_key, rivals)), Allowed.HELD_ROWS)
+                takes_keys = "UNIQUE" in self.definitions.get(step.target, "") and step.has("^INSERT|SET k")
+                require(not (takes_keys and self.holders(step, "skipped some")), Allowed.SKIPPED_KEYS)
         if own and own.has_snapshot:
             require(not step.replaces and not own.stale & set(step.objects), Allowed.REPLACED)
         if step.kind in ("write", "lock", "ddl") and self.holders(step, "locked"):
@@ -264,6 +266,8 @@ class Oracle:
                 own.effects[-1].add(("used", step.target))
                 if outcome.count and not self.is_buffered(step):
                     own.effects[-1].add(("stored", step.target))
+                if step.has("ON CONFLICT") and 0 < outcome.count < step.sql.count("), (") + 1:
+                    own.effects[-1].add(("skipped some", step.target))
                 if step.has("DO UPDATE .* WHERE"):
                     own.effects[-1].add(("skipped", step.target))
             case _ if outcome.text != "(False)":
