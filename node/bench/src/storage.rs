@@ -1,5 +1,7 @@
 //! Measures what a sort key and a retention give: one user's rows, a DELETE of old rows, and the size of the file.
 
+mod large;
+
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -36,7 +38,10 @@ struct Storage<'a> {
 pub(crate) async fn run(bench: &Bench<'_>, target: &Target, plain: &PlainDuckDb) -> anyhow::Result<()> {
     let client = target.client(ClientConfig { attempt_timeout: STATEMENT_TIME, ..ClientConfig::default() })?;
     let storage = Storage { bench, client, plain };
+    storage.large(target).await?;
     // This needs files without free space.
+    storage.client.ddl("VACUUM").await?;
+    print_line!("");
     storage.retention(target.replicas.min(target.workers)).await?;
     storage.sort_key(target).await
 }
@@ -117,23 +122,25 @@ impl Storage<'_> {
 
     /// Prints the median times of a statement, and returns how many times as long the cluster took.
     async fn compare(&self, name: &str, runs: u64, sql: &dyn Fn(u64) -> String) -> anyhow::Result<f64> {
-        let (mut cluster, mut single) = (Vec::new(), Vec::new());
+        let mut single = Vec::new();
         // Followers go on applying after the cluster has answered, which would slow one DuckDB down.
         for run in 0..runs {
             let began = Instant::now();
             self.plain.query(&sql(run))?;
             single.push(began.elapsed());
         }
-        for run in 0..runs {
-            let request =
-                SqlRequest { timeout_ms: Some(STATEMENT_TIME.as_millis() as u64), ..SqlRequest::new(sql(run)) };
-            let began = Instant::now();
-            self.client.bytes(&request, media::JSON).await.with_context(|| sql(run))?;
-            cluster.push(began.elapsed());
-        }
-        let [cluster, single] = [cluster, single].map(|times| median(times).as_secs_f64() * 1e3);
+        let (cluster, single) = (self.median(runs, sql).await?, median(single).as_secs_f64() * 1e3);
         print_line!("  {name:<28} {cluster:>8.1} ms, one DuckDB {single:>8.1} ms, {:.2} times", cluster / single);
         Ok(cluster / single)
+    }
+
+    async fn time(&self, sql: String) -> anyhow::Result<Duration> {
+        let (request, began) = (
+            SqlRequest { timeout_ms: Some(STATEMENT_TIME.as_millis() as u64), ..SqlRequest::new(&sql) },
+            Instant::now(),
+        );
+        self.client.bytes(&request, media::JSON).await.context(sql)?;
+        Ok(began.elapsed())
     }
 
     fn users(&self) -> u64 {

@@ -80,6 +80,15 @@ fn field(stat: &str, number: usize) -> Option<u64> {
     stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3)?.parse().ok()
 }
 
+/// What the processes have written to disks so far. 0 where the system does not say.
+pub(crate) fn written_bytes(pids: impl Iterator<Item = u32>) -> f64 {
+    let written = |pid| {
+        let counts = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+        counts.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<f64>().ok())
+    };
+    pids.filter_map(written).sum()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -79,8 +79,8 @@ test("EXPLAIN ANALYZE is shown as a tree with times", { skip }, async () => {
 test("the notice of a statement is shown", { skip }, async () => {
   const { page } = await openConsole(browser, url);
   await signIn(page);
-  await runStatement(page, "CREATE INDEX cities ON weather (city)");
-  await page.getByText(/^no index is built/).waitFor();
+  await runStatement(page, "ANALYZE weather");
+  await page.getByText(/^ANALYZE has no effect/).waitFor();
 });
 
 test("a cancelled query ends on the stores", { skip }, async () => {

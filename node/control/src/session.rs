@@ -49,6 +49,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod vacuum;
 
 pub use batch::BatchOutcome;
 pub use locks::{AdvisoryLock, LockScope};

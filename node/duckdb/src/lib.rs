@@ -52,6 +52,10 @@ pub use scratch::spare::SpareInstance;
 pub use spill::{ProcessFolder, SpillFolder, is_in_memory, spill_limit};
 pub use time_zone::in_time_zone;
 
+pub fn library_version() -> &'static str {
+    hooks::BUILT_FOR
+}
+
 /// Identifies this build of the engine. Results and aggregate states of different builds are never mixed. Releases with
 /// different levels may have the same version, so the level is included.
 pub fn build() -> &'static str {

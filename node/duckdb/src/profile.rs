@@ -36,6 +36,12 @@ impl Profile {
     pub fn operators(&self) -> Vec<Operator> {
         serde_json::from_slice(&self.0).unwrap_or_default()
     }
+
+    /// With further operators before its own.
+    pub fn after(self, mut first: Vec<Operator>) -> Self {
+        first.extend(self.operators());
+        Self(serde_json::to_vec(&first).unwrap_or_default())
+    }
 }
 
 /// Has the connection's queries profiled. That includes what [`super::scanned`] needs.

@@ -3,9 +3,10 @@
 //! Waiting entries of all partitions share a DuckDB transaction (`schedule`), since a transaction takes a millisecond
 //! even for a few rows. `plan` decides what the transaction changes, `write` writes the rows to DuckDB, and `journal`
 //! keeps the rest until the next checkpoint. Then [`Applier::publish`] updates the state in memory. The rows of a bulk
-//! load go to the write buffer first (`buffering`).
+//! load go to the write buffer first (`buffering`). Other work runs in steps between the entries (`background`).
 
 pub(crate) mod aliases;
+mod background;
 mod buffering;
 pub(crate) mod catalog;
 mod commit;
@@ -16,9 +17,11 @@ mod cut;
 pub(crate) mod decode;
 pub(crate) mod divide;
 pub(crate) mod entry;
+mod expired_spans;
 pub(crate) mod failed_entries;
 mod gather;
 pub(crate) mod hidden;
+mod indexing;
 mod install;
 pub(crate) mod journal;
 pub(crate) mod keys;
@@ -35,6 +38,7 @@ mod stored_keys;
 pub(crate) mod sweep;
 mod transaction;
 mod undo;
+mod vacuum;
 pub(crate) mod waiters;
 pub(crate) mod write;
 
@@ -48,16 +52,19 @@ use raftduck_duckdb::Fault;
 use raftduck_model::{LogId, LogTime, PartitionId, Table, TableId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+use crate::apply::background::Background;
 use crate::apply::catalog::Catalog;
 use crate::apply::compaction::Compactor;
 use crate::apply::decode::Action;
 use crate::apply::divide::Division;
 use crate::apply::entry::ApplyBatch;
+use crate::apply::expired_spans::ExpiredSpans;
+use crate::apply::indexing::Indexer;
 use crate::apply::plan::DecodedEntry;
 use crate::apply::prune::ReplacedValues;
 use crate::apply::removal::Removals;
 use crate::apply::reply::ApplyOutcome;
-
+use crate::apply::vacuum::Vacuum;
 use crate::store::block_cache::BlockCache;
 use crate::store::shared::Shared;
 use crate::system_tables::values::StoredSize;
@@ -86,10 +93,6 @@ pub(crate) enum Job {
         room: OwnedSemaphorePermit,
         finished: oneshot::Sender<()>,
     },
-    Remove {
-        part: PartitionId,
-        finished: oneshot::Sender<CheckpointRequest>,
-    },
     /// A short part of long work, such as a copy or a split. It returns None if it has halted the store.
     Step(Step),
     /// Wakes the thread, because a caller now waits for entries that the thread holds back: see
@@ -107,7 +110,11 @@ pub(crate) struct Applier {
     replaced: ReplacedValues,
     /// Partitions that were removed since the store was opened. Some of their entries may still arrive.
     removed: BTreeSet<PartitionId>,
+    background: Background,
     removals: Removals,
+    expired_spans: ExpiredSpans,
+    indexer: Indexer,
+    vacuum: Vacuum,
     divisions: BTreeMap<PartitionId, Division>,
     compactor: Compactor,
     cache: BlockCache,
@@ -123,7 +130,7 @@ impl Applier {
         let partitions = shared.partitions.all().into_iter().map(|(id, _)| id);
         let replaced = ReplacedValues::new(stale_values, partitions.collect());
         let (removed, removals) = (BTreeSet::new(), Removals::default());
-        let (compactor, cache, last_drained) = (Compactor::new(), BlockCache::default(), Instant::now());
+        let (compactor, cache, last_drained) = (Compactor::default(), BlockCache::default(), Instant::now());
         Self {
             connection,
             catalog,
@@ -131,7 +138,11 @@ impl Applier {
             stale_rows: 0,
             replaced,
             removed,
+            background: Background::new(),
             removals,
+            expired_spans: ExpiredSpans::default(),
+            indexer: Indexer::default(),
+            vacuum: Vacuum::default(),
             divisions: BTreeMap::new(),
             compactor,
             cache,
@@ -149,24 +160,14 @@ impl Applier {
         let mut next = None;
         loop {
             let job = next.take().map_or_else(|| self.wait_for_job(jobs), |job| Ok(Some(job)));
-            let Some(Some(job)) = self.or_halt("deleting or compacting a partition's rows", job) else { break };
+            let Some(Some(job)) = self.or_halt("work in the background", job) else { break };
             match job {
                 Job::Stop => break,
                 Job::Wake => {}
-                // Sending fails if the caller no longer waits.
-                Job::Remove { part, finished } => {
-                    let removed = self.settle(Scope::Partition(part)).and_then(|()| self.remove(part));
-                    self.compactor.forget(part, &self.shared);
-                    match self.or_halt(&format!("removing partition {part}"), removed) {
-                        Some(Some(removal)) => self.removals.add(removal, finished),
-                        Some(None) => _ = finished.send(self.shared.checkpoints.request()),
-                        None => break,
-                    }
-                }
                 Job::Step(step) => {
                     let begun = Instant::now();
                     let Some(()) = step(&mut self) else { break };
-                    self.compactor.yield_to(begun.elapsed());
+                    self.background.yield_to(begun.elapsed());
                 }
                 first @ Job::Apply { .. } => {
                     if !self.drain(first, jobs, &mut next) {
@@ -227,7 +228,7 @@ impl Applier {
         let result = self.write_entries(&entries, Some(&shared.schema_lock), |connection, catalog, journal| {
             let most = shared.attachment.max_group_rows();
             let sizes = schema_change::prepare_migration(connection, catalog, definition, most)?;
-            let changed = shared.commit(connection, || match definition {
+            let changed = shared.commit_spans(connection, || match definition {
                 Some(definition) => schema_change::set_schema(connection, catalog, part, definition, &sizes),
                 None => schema_change::drop_table(connection, catalog, part, table),
             })?;

@@ -70,15 +70,15 @@ fn is_refused(fault: &Fault) -> bool {
 fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
     let begun = Instant::now();
     let longest = shared.options.longest_query;
-    let (mut held_lock, vacuum) =
-        (None, shared.vacuum.next_step(shared.attachment.max_group_rows(), shared.options.threads));
-    connection.execute_batch(&format!("SET GLOBAL max_vacuum_tasks = {}", vacuum.tasks))?;
+    let (mut held_lock, merges) =
+        (None, shared.merges.next_step(shared.attachment.max_group_rows(), shared.options.threads));
+    connection.execute_batch(&format!("SET GLOBAL max_vacuum_tasks = {}", merges.tasks))?;
     loop {
         shared.check_halted()?;
         let structure_lock = held_lock.take().unwrap_or_else(|| shared.schema_lock.lock());
         match attempt(shared, connection) {
             Ok(took) => {
-                if !vacuum.is_last {
+                if !merges.is_last {
                     shared.checkpoints.begin_after(took);
                 }
                 let mut stats = shared.stats.lock();

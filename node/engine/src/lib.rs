@@ -6,12 +6,17 @@
 mod apply;
 mod checkpoint;
 mod error;
+mod index;
 pub mod past;
 mod query;
+mod ranges;
 mod relation;
+mod scan;
 mod snapshot;
+mod spans;
 mod store;
 mod system_tables;
+mod table_rows;
 mod trial;
 mod write_buffer;
 
@@ -27,7 +32,7 @@ pub use snapshot::{ExportError, Exported, InstallError};
 pub use store::changed_keys::KeyCopy;
 pub use store::damage::Damage;
 pub use store::inspect::{StoreContents, inspect};
-pub use store::layout::{Compaction, SortKeys};
+pub use store::layout::{Compaction, IndexKeys, SortKeys};
 pub use store::opening::OpenError;
 pub use store::options::{HaltHook, MAX_GATHER_BYTES, StoreOptions};
 pub use store::size::TableSize;

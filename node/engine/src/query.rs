@@ -6,6 +6,7 @@
 pub(crate) mod begin;
 mod buffered;
 mod changes;
+mod lookup;
 pub(crate) mod pinned;
 pub(crate) mod pool;
 pub(crate) mod session;
@@ -14,6 +15,7 @@ pub(crate) mod snapshot;
 pub(crate) mod spec;
 pub(crate) mod unapplied;
 pub(crate) mod view;
+mod views;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -30,7 +32,7 @@ use raftduck_duckdb::coalesce::BatchCoalescer;
 use raftduck_duckdb::instance::Connector;
 use raftduck_duckdb::running::{EndReason, Query, RunningQueries};
 use raftduck_duckdb::sql::check_one_select;
-use raftduck_duckdb::{Profile, QueryError, ScanStats, arrow_result, profile, scanned};
+use raftduck_duckdb::{Operator, Profile, QueryError, ScanStats, arrow_result, profile, scanned};
 use raftduck_model::{LogIndex, PartitionId};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -220,7 +222,7 @@ impl Drop for EndOnDrop<'_> {
 /// Runs the query on this thread. Returns its session if another query may use it. If the query fails, its reader
 /// learns that before the connection is closed, which can take long.
 fn answer(
-    StartedQuery { session, info }: StartedQuery,
+    StartedQuery { session, info, operators }: StartedQuery,
     spec: &QuerySpec,
     output: &ResultSender,
 ) -> Option<QuerySession> {
@@ -228,12 +230,14 @@ fn answer(
     let ran = |connection: &Connection| {
         let checked = if spec.is_one_select { Ok(()) } else { check_one_select(connection, &spec.sql).map(drop) };
         let prepared = checked.and_then(|()| Ok(arrow_result::prepare(connection, &spec.sql)?));
-        prepared.and_then(|prepared| run(connection, prepared, spec, info, &scans, output)).map_err(|error| {
-            // DuckDB may report an interrupt as any error of the operation that it interrupted.
-            let error = output.query.ended().map_or(error, end_error);
-            // Sending fails only if the reader has gone, and then nobody needs the error.
-            let _ = output.send(Message::Failed(error));
-        })
+        prepared.and_then(|prepared| run(connection, prepared, spec, info, (&scans, operators), output)).map_err(
+            |error| {
+                // DuckDB may report an interrupt as any error of the operation that it interrupted.
+                let error = output.query.ended().map_or(error, end_error);
+                // Sending fails only if the reader has gone, and then nobody needs the error.
+                let _ = output.send(Message::Failed(error));
+            },
+        )
     };
     // The reader has already received any error.
     let is_whole = output.query.on(&session.connection, ran).is_ok() && output.query.was_not_ended();
@@ -326,13 +330,13 @@ fn end_error(ended: EndReason) -> QueryError {
     }
 }
 
-/// `scans` are those that the statement's views read besides the file.
+/// `scans` are those that the statement's views read besides the file, and `operators` what has run before it.
 fn run(
     connection: &Connection,
     mut prepared: Prepared<'_>,
     spec: &QuerySpec,
     info: ResultInfo,
-    scans: &[&ArrowScan],
+    (scans, operators): (&[&ArrowScan], Vec<Operator>),
     output: &ResultSender,
 ) -> Result<(), QueryError> {
     let (announce, announced) = watch::channel(None);
@@ -364,7 +368,11 @@ fn run(
         unread.0 = None;
     }
     drop(unread);
-    let profile = if spec.is_profiled && !coalescer.truncated { profile::end(connection) } else { Profile::default() };
+    let profile = if spec.is_profiled && !coalescer.truncated {
+        profile::end(connection).after(operators)
+    } else {
+        Profile::default()
+    };
     // The last rows and the end are sent right after each other, so that they travel together.
     if let Some(rest) = rest {
         output.send(Message::Batch(rest, None))?;

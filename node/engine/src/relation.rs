@@ -27,6 +27,12 @@ impl Relation {
         }
     }
 
+    /// The reverse of [`Self::name`]. None for a system table.
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let table = TableId(name.get(1..)?.parse().ok()?);
+        [Self::Live(table), Self::Past(table)].into_iter().find(|relation| relation.name() == name)
+    }
+
     /// The columns before the table's own.
     pub(crate) fn hidden(self) -> &'static [&'static str] {
         match self {

@@ -11,6 +11,7 @@ pub(crate) mod doublewrite;
 pub(crate) mod inspect;
 pub(crate) mod layout;
 pub(crate) mod memory;
+pub(crate) mod merges;
 pub(crate) mod opening;
 pub(crate) mod options;
 pub(crate) mod run_layout;
@@ -19,7 +20,6 @@ pub(crate) mod size;
 mod splits;
 pub(crate) mod state;
 pub(crate) mod stats;
-pub(crate) mod vacuum;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -49,7 +49,7 @@ use crate::query::spec::QuerySpec;
 use crate::query::{self, QueryStream};
 use crate::snapshot::export::Exporter;
 use crate::store::damage::Damage;
-use crate::store::layout::SortKeys;
+use crate::store::layout::{IndexKeys, SortKeys};
 use crate::store::opening::{FILE, OpenError};
 use crate::store::options::StoreOptions;
 use crate::store::shared::Shared;
@@ -122,7 +122,7 @@ impl Store {
         let queue = Arc::new(Semaphore::new(QUEUE_BYTES));
         let slots = Slots::new(&options).map_err(io)?;
         let exports = Exporter::new(folder.join(EXPORTS)).map_err(io)?;
-        let shared = Arc::new(Shared::new(&folder, options, running, opened.found));
+        let shared = Arc::new(Shared::new(&folder, options, running, opened.found).map_err(io)?);
         let tombstones = sweep::read_tombstones(&opened.connection).map_err(OpenError::Engine)?;
         *shared.tombstones.lock() = tombstones.map(|(label, table)| (shared.aliases().owner(label), table));
         // Entries that the file already contains block no partition. If the disk was full, their removal from the list
@@ -342,7 +342,7 @@ impl Store {
     /// If the store has halted. Even then no query sees a part of the partition.
     pub async fn remove(&self, partition: PartitionId) -> Result<(), StoreHalted> {
         let (finished, done) = oneshot::channel();
-        self.send(Job::Remove { part: partition, finished })?;
+        self.send(Job::Step(Box::new(move |applier| applier.begin_removal(partition, finished))))?;
         let request = done.await.map_err(|_| self.0.shared.halted())?;
         self.0.shared.checkpoints.wait_for_request(request).await.map_err(|_| self.0.shared.halted())
     }
@@ -360,6 +360,21 @@ impl Store {
     /// Sets which tables are compacted. Logs do not say it, since a sort key changes without a new version.
     pub fn set_sort_keys(&self, sort_keys: SortKeys) {
         *self.0.shared.sort_keys.lock() = Arc::new(sort_keys);
+    }
+
+    /// Sets which indexes are built. They too change without a new version.
+    pub fn set_indexes(&self, keys: IndexKeys) {
+        *self.0.shared.indexes.wanted.lock() = Arc::new(keys);
+    }
+
+    /// Returns the free space in the file to the volume. Stores also do so by themselves, once that is half of it.
+    pub async fn vacuum(&self) -> Result<(), StoreHalted> {
+        let (finished, done) = oneshot::channel();
+        self.send(Job::Step(Box::new(move |applier| {
+            applier.request_vacuum(finished);
+            Some(())
+        })))?;
+        done.await.map_err(|_| self.0.shared.halted())
     }
 
     /// The memory that keys and their values take, in bytes.

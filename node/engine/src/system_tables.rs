@@ -21,6 +21,7 @@ use crate::apply::aliases::Aliases;
 use crate::apply::keys::{KeyIndex, KeyRecord, KeyScope, unknown_intents};
 use crate::apply::{padding, write};
 use crate::snapshot::manifest::{Manifest, older};
+use crate::spans;
 use crate::store::state::Applied;
 
 pub(crate) mod values;
@@ -50,8 +51,10 @@ pub(crate) fn prepare(connection: &Connection) -> Result<(), Fault> {
              part UINTEGER, table_id UINTEGER, sort_key VARCHAR, idx UBIGINT, ord UINTEGER, open_rows UBIGINT);
          CREATE TABLE IF NOT EXISTS store.main.aliases (parent UINTEGER, child UINTEGER);
          {}
+         {}
          COMMIT;",
-        values::TABLES
+        values::TABLES,
+        spans::TABLE
     ))?;
     if read_format(connection)?.is_none() {
         connection.execute("INSERT INTO store.main.format VALUES (?)", [FORMAT])?;
@@ -268,17 +271,18 @@ pub(crate) fn set_alias(connection: &Connection, parent: PartitionId, child: Opt
     Ok(())
 }
 
-/// Gives the child its parent's schemas, and its own rows.
+/// Gives the child its parent's schemas and hidden spans, and its own rows.
 pub(crate) fn cut(connection: &Connection, Split { parent, child, .. }: Split) -> Result<(), Fault> {
-    let schemas =
-        format!("SELECT {child}, table_id, version, definition FROM store.main.schemas WHERE part = {parent}");
-    connection.execute(&format!("INSERT INTO store.main.schemas {schemas}"), [])?;
+    for table in ["store.main.schemas", "store.main.spans"] {
+        let inherited = format!("SELECT * REPLACE ({child} AS part) FROM {table} WHERE part = {parent}");
+        connection.execute(&format!("INSERT INTO {table} {inherited}"), [])?;
+    }
     set_alias(connection, parent, None)
 }
 
 /// Deletes the partition's state, but not its rows in the users' tables.
 pub(crate) fn delete_partition(connection: &Connection, part: PartitionId) -> Result<(), Fault> {
-    for table in ["applied", "memberships", "keys", "kv", "kv_pieces", "schemas"] {
+    for table in ["applied", "memberships", "keys", "kv", "kv_pieces", "schemas", "spans"] {
         connection.execute(&format!("DELETE FROM store.main.{table} WHERE part = ?"), [part.0])?;
     }
     Ok(())

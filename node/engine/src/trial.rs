@@ -29,6 +29,7 @@ use crate::apply::keys::KeyIndex;
 use crate::apply::plan::{self, DecodedEntry, StateBefore};
 use crate::apply::{conversion, schema_change, write};
 use crate::query::view::{self, Shown};
+use crate::scan::Scan;
 use crate::system_tables;
 
 const PART: PartitionId = PartitionId(1);
@@ -191,8 +192,8 @@ fn apply(connection: &Connection, table: &Table) -> Result<(), Fault> {
     for known in system_tables::read_tables(connection)?.values() {
         schema_change::open_physical(connection, known)?;
     }
-    let rows = view::visible_rows(&Shown::Only(vec![PART]), false);
-    let stored = (table.version, format!("store.main.{}{rows}", table.id.physical_name()));
+    let stored =
+        (table.version, Shown::Only(vec![PART]).restrict(Scan::of(format!("store.main.{}", table.id.physical_name()))));
     view::create(connection, table, &view::select(table, Some(stored)))?;
     let count = format!("SELECT count(*) FROM (SELECT * FROM {})", quoted(&table.name));
     let rows: u64 = connection.query_row(&count, [], |row| row.get(0))?;

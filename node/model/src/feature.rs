@@ -86,6 +86,10 @@ pub enum Feature {
     ReleaseTables,
     /// [`crate::ledger::LedgerOp::Abort`].
     AbortRecords,
+    /// Stores may hide the rows of [`crate::EntrySpan`]s instead of moving them. So a span may have any number, or none.
+    HiddenSpans,
+    /// Stores build filters for [`crate::Table::indexed_keys`], and take the call Vacuum.
+    Indexes,
 }
 
 impl Feature {
@@ -123,7 +127,9 @@ impl Feature {
             | Self::DeclaredTypes
             | Self::Lineage
             | Self::ReleaseTables
-            | Self::AbortRecords => 10,
+            | Self::AbortRecords
+            | Self::HiddenSpans
+            | Self::Indexes => 10,
         }
     }
 

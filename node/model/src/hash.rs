@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed, xxh3_128_with_seed};
 use crate::ids::{BodyDigest, KeyDigest, PartitionId, TableId};
 
 /// A value of a partition key.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum KeyValue<'a> {
     /// NULL of any type.
     Null,

@@ -21,6 +21,7 @@ pub mod kv;
 pub mod ledger;
 pub mod lexer;
 pub mod limits;
+pub mod lookup;
 pub mod meta;
 mod name;
 mod notice;

@@ -58,7 +58,7 @@ impl RowIds {
         Self { runs, spans: Vec::new() }
     }
 
-    /// At most [`Self::MAX_SPANS`], which are sorted, not empty, and do not overlap.
+    /// At most [`Self::MAX_SPANS`], which are sorted and do not overlap.
     pub fn of_spans(spans: Vec<EntrySpan>) -> Self {
         Self { runs: Vec::new(), spans }
     }
@@ -157,7 +157,7 @@ impl RowIds {
             spans.push(EntrySpan { first: input.u64("entry")?, last: input.u64("entry")?, rows: input.u32("rows")? });
         }
         let is_valid = (1..=Self::MAX_SPANS).contains(&spans.len())
-            && spans.iter().all(|span| span.first <= span.last && span.rows > 0)
+            && spans.iter().all(|span| span.first <= span.last)
             && spans.is_sorted_by(|one, next| one.last < next.first);
         if is_valid {
             Ok(Self::of_spans(spans))

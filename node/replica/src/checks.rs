@@ -71,7 +71,8 @@ pub(crate) fn rewrite(part: &RowsPart, meta: &Meta) -> Result<Option<RowIds>, Re
     let gone =
         gone.map_err(|error| refused(Code::Invalid, format!("the list of rows to delete is not valid: {error}")))?;
     if !gone.spans().is_empty() {
-        level(meta, Feature::EntrySpans.level())?;
+        let has_empty = gone.spans().iter().any(|span| span.rows == 0);
+        level(meta, if has_empty { Feature::HiddenSpans } else { Feature::EntrySpans }.level())?;
         if part.rows > 0 {
             return Err(refused(Code::Invalid, "a part that deletes spans of entries has no new rows"));
         }

@@ -38,7 +38,9 @@ impl FlowControl {
     /// Waits until rows of this size may be written to the table, and others deleted. The caller has to set a timeout.
     pub(crate) async fn acquire(&self, table: TableId, bytes: usize, gone: Option<&RowIds>) -> Option<Permit> {
         let row_bytes = |gone: &RowIds| if gone.spans().is_empty() { LISTED_ROW_BYTES } else { SPANNED_ROW_BYTES };
-        match self.window.acquire(table, bytes + gone.map_or(0, |gone| gone.rows() * row_bytes(gone))) {
+        // Longer spans are only hidden.
+        let deleted = gone.map_or(0, |gone| gone.rows().min(raftduck_model::limits::REWRITTEN_ROWS) * row_bytes(gone));
+        match self.window.acquire(table, bytes + deleted) {
             Ok(permit) => Some(permit),
             Err(granted) => {
                 self.wake.notify_one();

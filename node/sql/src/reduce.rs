@@ -24,6 +24,7 @@ mod inline;
 mod join;
 mod keys;
 mod local;
+mod lookups;
 mod merge;
 mod names;
 mod opaque;
@@ -44,6 +45,7 @@ pub use early::{EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, early_subqueries
 pub use incremental::{IncrementalQuery, split_incremental};
 pub use keys::keys;
 pub(crate) use local::groups;
+pub use lookups::lookups;
 pub use merge::AGGREGATES;
 pub use names::Describe;
 pub use opaque::STATEFUL;

@@ -40,6 +40,8 @@ pub enum SessionStatement {
         tag: &'static str,
         sql: String,
     },
+    /// Its options and tables make no difference: a store has one file for all.
+    Vacuum,
     /// Accepted with a notice that gives this reason, and without effect.
     Ignored {
         tag: &'static str,
@@ -91,7 +93,10 @@ impl SessionStatement {
             },
             "LOCK" => |parser| parser.lock(),
             "ANALYZE" => |parser| Ok(parser.ignore("ANALYZE", "workers keep their statistics up to date")),
-            "VACUUM" => |parser| Ok(parser.ignore("VACUUM", "workers free space by themselves")),
+            "VACUUM" => |parser| {
+                parser.skip_statement();
+                Ok(Self::Vacuum)
+            },
             "SAVEPOINT" => |parser| parser.folded_name().map(Self::Savepoint),
             "RELEASE" => |parser| parser.savepoint().map(Self::Release),
             verb => {
@@ -125,6 +130,7 @@ impl SessionStatement {
             Self::KillTransaction(_) => "KILL",
             Self::Lock(_) => "LOCK TABLE",
             Self::Ignored { tag, .. } | Self::Source { tag, .. } => tag,
+            Self::Vacuum => "VACUUM",
             Self::Begin(_) => "BEGIN",
             Self::Commit => "COMMIT",
             Self::Rollback | Self::RollbackTo(_) => "ROLLBACK",
@@ -146,8 +152,12 @@ impl Parser<'_> {
     }
 
     fn ignore(&mut self, tag: &'static str, reason: &'static str) -> SessionStatement {
-        self.at += self.tokens.iter().skip(self.at).take_while(|token| !token.is_symbol(';')).count();
+        self.skip_statement();
         SessionStatement::Ignored { tag, reason }
+    }
+
+    fn skip_statement(&mut self) {
+        self.at += self.tokens.iter().skip(self.at).take_while(|token| !token.is_symbol(';')).count();
     }
 
     fn skip_noise(&mut self) -> &mut Self {

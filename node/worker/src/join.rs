@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::WorkerConfig;
-use crate::store::{Store, follow_level, follow_sort_keys};
+use crate::store::{Store, follow_layouts, follow_level};
 use crate::volume::{Volume, clear_retired};
 
 /// A worker process: its volume and configuration, and its store once the volume belongs to a cluster. It joins a
@@ -94,7 +94,9 @@ impl Worker {
         }
         let levels = follow_level(store.member.clone(), store.engine.clone(), store.records.clone());
         store.member.spawn("follow the cluster's level", levels);
-        store.member.spawn("follow the sort keys", follow_sort_keys(store.member.clone(), store.engine.clone()));
+        store
+            .member
+            .spawn("follow the sort keys and indexes", follow_layouts(store.member.clone(), store.engine.clone()));
         store.member.spawn("delete retired data", clear_retired::run(store.member.clone(), store.records.clone()));
         Ok(self.opened.get_or_init(|| Arc::new(store)).clone())
     }

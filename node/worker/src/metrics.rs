@@ -101,6 +101,7 @@ metrics! {
     CHECKPOINTS = counter("raftduck_checkpoints_total", NONE, "Checkpoints.");
     CHECKPOINT_SECONDS = counter("raftduck_checkpoint_seconds_total", NONE, "Time in checkpoints.");
     COMPACTED = counter("raftduck_compaction_rows_total", NONE, "Rows that compaction has rewritten.");
+    UNINDEXED = gauge("raftduck_index_pending_partitions", NONE, "Partitions of an index whose filters are being built.");
     UNCOMPACTED = gauge("raftduck_compaction_pending_rows", NONE, "Rows that await compaction, or are in the write buffer.");
     BLOCKED = gauge(
         "raftduck_blocked_entry",
@@ -223,6 +224,7 @@ fn add_store_samples(store: &Store, samples: &mut Vec<Sample>) {
         (TRANSACTIONS, rows.transactions as f64),
         (CHECKPOINTS, rows.checkpoints as f64),
         (COMPACTED, rows.compacted_rows as f64),
+        (UNINDEXED, rows.pending_index_partitions as f64),
         (UNCOMPACTED, rows.pending_compaction_rows as f64),
         (CHECKPOINT_SECONDS, seconds(rows.checkpoint_micros)),
         (QUERIES, rows.running_queries as f64),

@@ -70,6 +70,7 @@ impl Store {
             gather_time: config.apply_delay,
             gather_bytes: config.apply_bytes,
             compaction: config.compaction,
+            find_lookups: raftduck_sql::lookups,
             ..StoreOptions::new(config.memory_bytes, config.threads, spill, on_halt)
         };
         let rows = volume.subfolder(ROWS_FOLDER)?;
@@ -145,14 +146,15 @@ pub(crate) async fn follow_level(member: Arc<Member>, engine: Engine, records: R
     }
 }
 
-/// Tells the engine which tables to compact, and by which columns.
-pub(crate) async fn follow_sort_keys(member: Arc<Member>, engine: Engine) {
+/// Tells the engine which tables to compact, by which columns, and which indexes to build.
+pub(crate) async fn follow_layouts(member: Arc<Member>, engine: Engine) {
     let mut meta = member.meta.clone();
     loop {
         let now = meta.borrow_and_update().clone();
         // A replicated table has only one partition.
         let tables = now.stored_tables().filter(|table| !table.is_replicated() || !table.sort_key().is_empty());
         engine.set_sort_keys(tables.map(|table| (table.id, table.sort_key())).collect());
+        engine.set_indexes(now.stored_tables().map(|table| (table.id, table.indexed_keys())).collect());
         if meta.changed().await.is_err() {
             return;
         }

@@ -102,16 +102,27 @@ pub(crate) fn position_count(meta: &Meta, table: &Table) -> usize {
 }
 
 /// The condition for the rows between which no transaction can add any more. It names hidden columns.
-pub fn settled_rows<'a>(work: Execution<'a>, table: &'a Table) -> BoxFuture<'a, Result<String, StatementError>> {
+pub(crate) async fn settled_rows(work: Execution<'_>, table: &Table) -> Result<String, StatementError> {
+    let until = settled_positions(work, table, false).await?;
+    Ok(until.map_or("true".to_owned(), |until| in_spans(&[Span { after: vec![0; until.len()], until: Some(until) }])))
+}
+
+/// The `_idx` up to which that holds in all partitions. None if the cluster has no transactions.
+pub async fn settled_index(work: Execution<'_>, table: &Table) -> Result<Option<u64>, StatementError> {
+    Ok(settled_positions(work, table, true).await?.and_then(|until| until.into_iter().min()))
+}
+
+fn settled_positions<'a>(
+    Execution { control, asked, .. }: Execution<'a>,
+    table: &'a Table,
+    aligns: bool,
+) -> BoxFuture<'a, Result<Option<Vec<u64>>, StatementError>> {
     Box::pin(async move {
-        let Execution { control, asked, .. } = work;
         if !control.view().meta.has(Feature::Transactions) {
-            return Ok("true".to_owned());
+            return Ok(None);
         }
-        let settled = control.router.settled(table.id, asked.deadline).await;
-        let mut until =
-            Vec::from_iter(settled.map_err(|error| WriteError::Unwritten(error.nothing_written()))?.into_values());
-        until.truncate(position_count(&control.view().meta, table));
-        Ok(in_spans(&[Span { after: vec![0; until.len()], until: Some(until) }]))
+        let settled = control.router.settled(table.id, aligns, asked.deadline).await;
+        let settled = settled.map_err(|error| WriteError::Unwritten(error.nothing_written()))?;
+        Ok(Some(settled.into_values().take(position_count(&control.view().meta, table)).collect()))
     })
 }

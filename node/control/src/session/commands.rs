@@ -124,6 +124,7 @@ impl Session {
             SessionStatement::ShowTransaction(id) => rows = Some(self.show_transaction(id.as_deref()).await?),
             SessionStatement::Lock(tables) => Box::pin(self.lock_tables(tables, options)).await?,
             SessionStatement::Source { tag, sql } => Box::pin(self.run_source_command(tag, sql)).await?,
+            SessionStatement::Vacuum => Box::pin(self.vacuum(options)).await?,
             SessionStatement::KillTransaction(id) => self.kill_transaction(id).await?,
             _ => {}
         }
@@ -183,7 +184,7 @@ impl Session {
             Savepoint(name) => state.savepoint(name)?,
             Release(name) => state.release(name)?,
             RollbackTo(name) => state.roll_back_to(name)?,
-            Commit | Show(_) | ShowTransaction(_) | KillTransaction(_) | Lock(_) | Source { .. } => {}
+            Commit | Show(_) | ShowTransaction(_) | KillTransaction(_) | Lock(_) | Vacuum | Source { .. } => {}
             Ignored { tag, reason } => self.0.notices.add(format!("{tag} has no effect: {reason}")),
         }
         Ok(())

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use raftduck_model::PartitionId;
 
 use super::padding;
+use crate::scan::Scan;
 
 /// The child of each partition that has such rows.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -31,17 +32,20 @@ impl Aliases {
 
     /// The condition for a partition's rows and their padding.
     pub(crate) fn rows_of(&self, part: PartitionId) -> String {
-        let labels: Vec<_> =
-            self.labels(part).map(|label| format!("{label}, {}", padding::partition_of(label))).collect();
+        self.rows_of_all([part])
+    }
+
+    pub(crate) fn rows_of_all(&self, parts: impl IntoIterator<Item = PartitionId>) -> String {
+        let labels = parts.into_iter().flat_map(|part| self.labels(part));
+        let labels = Vec::from_iter(labels.map(|label| format!("{label}, {}", padding::partition_of(label))));
         format!("_part IN ({})", labels.join(", "))
     }
 
-    /// Shows rows under their partitions. Both are the SQL after FROM, and end in a condition.
-    pub(crate) fn resolve(&self, rows: String) -> String {
+    /// Shows rows under their partitions.
+    pub(crate) fn resolve(&self, rows: Scan) -> Scan {
         if self.0.is_empty() {
             return rows;
         }
-        let owner = self.owner_sql("_part");
-        format!("(SELECT {owner} AS _part, COLUMNS('^(_idx|_ord|_del|c[0-9]+)$'), rowid FROM {rows}) WHERE true")
+        rows.project(format!("{} AS _part, COLUMNS('^(_idx|_ord|_del|c[0-9]+)$'), rowid", self.owner_sql("_part")))
     }
 }

@@ -184,6 +184,10 @@ impl KnownSchemas {
         self.weights.read().values().copied().max().unwrap_or_default()
     }
 
+    pub(crate) fn definition(&self, table: TableId) -> Option<Arc<Table>> {
+        self.definitions.read().get(&table).cloned()
+    }
+
     /// The version of the physical table, if there is one.
     pub(crate) fn stored_version(&self, table: TableId) -> Option<SchemaVersion> {
         self.definitions.read().get(&table).map(|definition| definition.version)

@@ -77,12 +77,15 @@ impl Applier {
             })?
         } else {
             let written = self.write_entries(entries, None, |connection, catalog, journal| {
-                let ((), committed) = shared.commit(connection, || {
+                let hides_rows = rewrites.iter().any(|rewrite| rewrite.hides_rows());
+                let work = || {
                     rewrites.iter_mut().try_for_each(|rewrite| rewrite.delete_by_key(connection))?;
                     write::insert(connection, catalog, &plan)?;
                     rewrites.iter().try_for_each(|rewrite| rewrite.delete_by_id(connection, catalog))?;
                     shared.check_memory(connection, plan.bytes())
-                })?;
+                };
+                let ((), committed) =
+                    if hides_rows { shared.commit_spans(connection, work) } else { shared.commit(connection, work) }?;
                 note(journal);
                 Ok(committed)
             });
@@ -135,7 +138,8 @@ impl Applier {
             placed.iter().for_each(|placed| self.compactor.note(*table, placed.part, placed.rows.count.into()));
         }
         for (table, placed) in all() {
-            for PlacedRows { part, entry, .. } in placed {
+            for PlacedRows { part, entry, rows, .. } in placed {
+                self.indexer.note(*table, *part, rows.count.into());
                 self.shared.partitions.get(*part).0.changes.lock().note(*table, LogIndex(entry.index));
             }
         }

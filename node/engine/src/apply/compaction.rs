@@ -12,7 +12,7 @@ mod run;
 pub(super) use self::run::row_bytes;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
@@ -23,46 +23,35 @@ use self::backlog::{Backlog, PartitionBacklog, Policy, Sorted, Task};
 use self::progress::Progress;
 use self::relocation::{Relocated, Relocation, Running};
 use self::run::Tail;
-use super::{Applier, Job};
+use super::background::{self, Pause};
+use super::{Applier, write};
+use crate::ranges::Ranges;
 use crate::store::layout::Compaction;
 use crate::store::run_layout::RunLayout;
 use crate::store::shared::Shared;
 use crate::write_buffer::{Flushed, FlushedRun};
 
-/// How often to look for work while there is none, and while a checkpoint or a relocation runs.
-const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
-/// The pause after a step is as long as the step. Other work extends it by so many times its own duration...
-const YIELD_FACTOR: u32 = 4;
-/// ...up to so many times the step's. So compaction takes between a half and a twentieth of a thread's time.
-const MAX_PAUSE_FACTOR: u32 = 19;
-/// Work delays a step until at most this long after its own end. On an overloaded machine, both take many seconds, and
-/// the pause would otherwise outlast the load by minutes.
-const MAX_DELAY: Duration = Duration::from_secs(5);
+/// On a busy store, compaction takes the so manyth part of a thread's time.
+const SHARE: u32 = 20;
 /// No rows move while a query or an export is older than this. DuckDB would hold memory for them until its end.
-const LONG_READ: Duration = Duration::from_secs(2);
+pub(super) const LONG_READ: Duration = Duration::from_secs(2);
 /// Only a checkpoint frees the space that moved rows had. One follows so many rows, and the end of all work.
 const CHECKPOINT_ROWS: u64 = 1 << 21;
 
+#[derive(Default)]
 pub(super) struct Compactor {
     tables: BTreeMap<TableId, Backlog>,
     /// The table of the last step. Tables take turns.
     last: TableId,
-    /// When the next step begins, and how long other work can delay it.
-    due: Instant,
-    latest: Instant,
     /// The rows that were moved since a checkpoint was last requested.
     moved: u64,
     running: Option<Running>,
+    /// Set by [`Applier::compact_again`], until a step finds nothing that it can do.
+    pub is_redoing: bool,
 }
 
 impl Compactor {
-    pub(super) fn new() -> Self {
-        let (tables, now) = (BTreeMap::new(), Instant::now());
-        Self { tables, last: TableId(0), due: now, latest: now, moved: 0, running: None }
-    }
-
     pub(super) fn note(&mut self, table: TableId, part: PartitionId, rows: u64) {
         self.tables.entry(table).and_modify(|backlog| backlog.add(part, rows, Instant::now()));
     }
@@ -89,12 +78,12 @@ impl Compactor {
         }
     }
 
-    fn pause(&mut self, least: Duration, most: Duration) {
-        (self.due, self.latest) = (Instant::now() + least, Instant::now() + most);
-    }
-
-    fn pause_after(&mut self, step: Duration) {
-        self.pause(step, step * MAX_PAUSE_FACTOR);
+    /// Has a table's rows counted again, after many were deleted.
+    pub(super) fn recount(&mut self, table: TableId) {
+        if let Some(backlog) = self.tables.get_mut(&table) {
+            backlog.rows = None;
+            backlog.partitions.clear();
+        }
     }
 
     /// Requests a checkpoint if at least so many rows were moved since the last request.
@@ -110,40 +99,35 @@ impl Compactor {
         self.running.as_ref().is_some_and(|running| running.relocation.table.id == table)
     }
 
-    pub(super) fn yield_to(&mut self, work: Duration) {
-        self.delay_until(self.due + work * YIELD_FACTOR);
+    /// Whether the table is compacted, as far as is known.
+    pub(super) fn has_runs(&self, table: TableId) -> bool {
+        self.tables.get(&table).is_some_and(|backlog| !backlog.partitions.is_empty() || backlog.rows.is_none())
     }
 
-    fn delay_until(&mut self, wanted: Instant) {
-        self.due = self.due.max(wanted.min(self.latest).min(Instant::now() + MAX_DELAY));
+    /// Whether a run is being moved, or was and awaits [`Applier::finish_relocation`].
+    pub(super) fn is_busy(&self) -> bool {
+        self.running.is_some()
+    }
+
+    pub(super) fn has_moved(&self) -> bool {
+        self.running.as_ref().is_some_and(Running::is_finished)
     }
 }
 
 impl Applier {
-    /// The next job, or None if no more will come. Takes the steps that are due until then.
-    pub(super) fn compact_until_job(&mut self, jobs: &mpsc::Receiver<Job>) -> Result<Option<Job>, Fault> {
-        if self.shared.options.compaction == Compaction::Off {
-            return Ok(jobs.recv().ok());
-        }
-        loop {
-            if self.compactor.running.as_ref().is_some_and(Running::is_finished) {
-                self.finish_relocation()?;
-            }
-            if self.compactor.due <= Instant::now() && self.shared.running.count() > 0 {
-                self.compactor.delay_until(self.compactor.latest);
-            }
-            if self.compactor.due <= Instant::now() && self.compactor.running.is_none() {
-                self.compaction_step()?;
-            }
-            let pause = match self.compactor.running {
-                Some(_) => POLL_INTERVAL,
-                None => self.compactor.due.saturating_duration_since(Instant::now()),
-            };
-            match jobs.recv_timeout(pause) {
-                Err(mpsc::RecvTimeoutError::Timeout) => {}
-                job => return Ok(job.ok()),
-            }
-        }
+    /// Has a table's rows compacted again from this `_idx` on.
+    pub(super) fn compact_again(&mut self, table: TableId, index: u64) -> Result<(), Fault> {
+        self.write(|connection, _, _| write::atomically(connection, || Progress::rewind(connection, table, index)))?;
+        self.compactor.note_flushes(&self.shared);
+        self.compactor.tables.remove(&table);
+        self.compactor.is_redoing = true;
+        self.background.pause(background::Task::Compaction, Pause::BRIEF);
+        Ok(())
+    }
+
+    /// The pause after a step that has moved rows. A VACUUM waits for these.
+    pub(super) fn pause_after_moving(&self, step: Duration) -> Pause {
+        if self.vacuum.is_awaited() { Pause::BRIEF } else { Pause::after(step, SHARE) }
     }
 
     /// Waits for the run that is being moved, if any. Call it before anything but an append changes a table.
@@ -158,7 +142,7 @@ impl Applier {
         {
             backlog.sorted.entry(part).or_default().push_front(sorted);
         }
-        match relocated {
+        let pause = match relocated {
             Ok(Some(Relocated { after, rows, took })) => {
                 let backlog = self.compactor.tables.get_mut(&table).and_then(|it| it.partitions.get_mut(&part));
                 if let Some(backlog) = backlog {
@@ -166,62 +150,64 @@ impl Applier {
                     *backlog = PartitionBacklog { rows: after.rows + appended, ..after };
                 }
                 self.compactor.moved += rows;
-                self.compactor.pause_after(took);
+                self.pause_after_moving(took)
             }
-            Ok(None) => self.compactor.pause(POLL_INTERVAL, POLL_INTERVAL),
+            Ok(None) => Pause::POLL,
             Err(fault) => self.postpone(table, fault)?,
-        }
+        };
+        self.background.pause(background::Task::Compaction, pause);
         Ok(())
     }
 
-    /// Begins the next task if there is one, and sets the time of the next step.
-    fn compaction_step(&mut self) -> Result<(), Fault> {
+    /// Begins the next task if there is one.
+    pub(super) fn compaction_step(&mut self) -> Result<Pause, Fault> {
         let shared = Arc::clone(&self.shared);
         let is_eager = shared.options.compaction == Compaction::Eager;
         let policy = Policy { group_rows: shared.attachment.max_group_rows(), is_eager };
-        let idle = if is_eager { POLL_INTERVAL } else { IDLE_INTERVAL };
-        self.compactor.pause(idle, idle);
-        if !Feature::Compaction.is_at(shared.schemas.level()) || shared.checkpoints.is_held() {
-            return Ok(());
+        let idle = if is_eager { Pause::POLL } else { Pause::IDLE };
+        let is_redoing = std::mem::take(&mut self.compactor.is_redoing);
+        if shared.options.compaction == Compaction::Off
+            || !Feature::Compaction.is_at(shared.schemas.level())
+            || shared.checkpoints.is_held()
+            || !self.removals.is_empty()
+        {
+            return Ok(idle);
         }
         let Some((table, task)) = self.next_task(policy) else {
             if shared.stats.lock().pending_compaction_rows == 0 {
                 self.compactor.checkpoint_from(policy.group_rows, &shared);
             }
-            return Ok(());
+            return Ok(idle);
         };
+        self.compactor.is_redoing = is_redoing && shared.checkpoints.has_spare_room();
         // A checkpoint may detach the file.
-        let Some(no_checkpoint) = shared.schema_lock.try_lock() else {
-            self.compactor.pause(POLL_INTERVAL, POLL_INTERVAL);
-            return Ok(());
-        };
+        let Some(no_checkpoint) = shared.schema_lock.try_lock() else { return Ok(Pause::POLL) };
         shared.check_halted()?;
         self.compactor.last = table;
+        let begun = Instant::now();
         let relocation = match self.prepare_task(table, task, policy) {
             Ok(Some(relocation)) => relocation,
-            Ok(None) => return Ok(()),
+            Ok(None) if matches!(task, Task::Compact(..)) => return Ok(idle),
+            Ok(None) => return Ok(self.pause_after_moving(begun.elapsed())),
             Err(fault) => return self.postpone(table, fault),
         };
         drop(no_checkpoint);
         match self.connection.try_clone().map_err(Fault::from).and_then(|own| relocation.start(shared, own)) {
             Ok(running) => self.compactor.running = Some(running),
-            Err(fault) => self.postpone(table, fault)?,
+            Err(fault) => return self.postpone(table, fault),
+        }
+        if self.shared.options.applies_during_checkpoints {
+            return Ok(idle);
         }
         // A small store does one thing at a time.
-        if self.shared.options.applies_during_checkpoints { Ok(()) } else { self.finish_relocation() }
+        self.finish_relocation().map(|()| self.pause_after_moving(begun.elapsed()))
     }
 
-    /// Leaves the table alone for a while after a failure, unless the whole file is unusable. Queries report a damaged
-    /// block, and the store goes on serving what it can read.
-    fn postpone(&mut self, table: TableId, fault: Fault) -> Result<(), Fault> {
-        let _attached = self.shared.attachment.keep_attached();
-        self.shared.check_halted()?;
-        if matches!(fault, Fault::Storage(_)) && self.connection.execute_batch("FROM store.main.format").is_err() {
-            return Err(fault);
-        }
-        tracing::warn!(%table, %fault, "a table cannot be compacted now");
+    /// Leaves the table alone for a while after a failure.
+    fn postpone(&mut self, table: TableId, fault: Fault) -> Result<Pause, Fault> {
+        self.tolerate(&format!("compacting table {table}"), fault)?;
         self.compactor.tables.entry(table).and_modify(|backlog| backlog.retry_at = Some(Instant::now() + RETRY_PAUSE));
-        Ok(())
+        Ok(Pause::IDLE)
     }
 
     /// Brings the backlogs in line with the catalog, publishes their state, and chooses a task.
@@ -246,7 +232,7 @@ impl Applier {
 
     /// Counts rows at once, and returns the work of moving some. That has to wait for readers, memory and space.
     fn prepare_task(&mut self, id: TableId, task: Task, policy: Policy) -> Result<Option<Relocation>, Fault> {
-        let (Self { connection, catalog, shared, compactor, .. }, begun) = (self, Instant::now());
+        let Self { connection, catalog, shared, compactor, .. } = self;
         let Some((physical, backlog)) = catalog.physical(id).zip(compactor.tables.get_mut(&id)) else {
             return Ok(None);
         };
@@ -255,13 +241,18 @@ impl Applier {
             Some(buffered) => LogIndex(buffered.0.saturating_sub(1)),
             None => LogIndex(shared.partitions.get(part).last_row_index(part)),
         };
+        // Hidden rows are not worth moving.
+        let visible = |part, progress: Progress| {
+            let floor = shared.table_rows(id, [part]).hidden().values().map(Ranges::floor).sum();
+            if progress.next < (floor, 0) { Progress { next: (floor, 0), open_rows: 0 } } else { progress }
+        };
         match task {
             Task::CountTable => {
                 let count = format!("SELECT count(*) FROM store.main.{}", id.physical_name());
                 backlog.rows = Some(connection.query_row(&count, [], |row| row.get(0))?);
             }
             Task::CountPartition(part) => {
-                let progress = Progress::read(connection, id, part, &backlog.layout.order)?;
+                let progress = visible(part, Progress::read(connection, id, part, &backlog.layout.order)?);
                 let (first, applied, stored_group_rows) = (progress.next, LogIndex(u64::MAX), policy.group_rows);
                 let run_groups = backlog.layout.groups;
                 let rows = Tail { connection, table, part, first, applied, stored_group_rows, run_groups }.count()?;
@@ -270,6 +261,7 @@ impl Applier {
             }
             Task::Compact(..) if !policy.is_eager && shared.running.reads_for(LONG_READ) => return Ok(None),
             Task::Compact(part, before) => {
+                let before = PartitionBacklog { progress: visible(part, before.progress), ..before };
                 let has_room = has_room(shared, connection)?;
                 let (table, layout) = (Arc::clone(table), backlog.layout.clone());
                 let sorted = if has_room { backlog.take_sorted(part) } else { None };
@@ -280,7 +272,6 @@ impl Applier {
                 return Ok(has_room.then_some(relocation));
             }
         }
-        compactor.pause_after(begun.elapsed());
         Ok(None)
     }
 }
@@ -289,27 +280,4 @@ impl Applier {
 fn has_room(shared: &Shared, connection: &Connection) -> Result<bool, Fault> {
     Ok(!shared.needs_checkpoint(connection)?
         && (shared.options.compaction == Compaction::Eager || shared.checkpoints.has_spare_room()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn work_delays_a_step_within_bounds_and_not_for_long_after_its_end() {
-        let (mut compactor, minute) = (Compactor::new(), Duration::from_secs(60));
-        compactor.pause_after(Duration::from_millis(100));
-        compactor.yield_to(minute);
-        assert_eq!(compactor.due, compactor.latest);
-
-        let before = Instant::now();
-        compactor.pause(Duration::ZERO, 60 * minute);
-        compactor.yield_to(minute);
-        assert!((before + MAX_DELAY..=Instant::now() + MAX_DELAY).contains(&compactor.due));
-
-        compactor.pause_after(60 * minute);
-        let due = compactor.due;
-        compactor.yield_to(minute);
-        assert_eq!(compactor.due, due);
-    }
 }

@@ -34,7 +34,7 @@ impl Applier {
             of_child.keys.push(NewKey { part: split.child, scope, key, record, time, ord });
         }
         let committed = self.write(|connection, _, journal| {
-            let ((), committed) = shared.commit(connection, || system_tables::cut(connection, split))?;
+            let ((), committed) = shared.commit_spans(connection, || system_tables::cut(connection, split))?;
             journal.note(&of_child);
             journal.note(&of_parent);
             Ok(committed)

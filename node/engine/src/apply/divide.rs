@@ -103,7 +103,7 @@ impl Applier {
             shared.force_memory_check();
             shared.attachment.count_written(moved.rows * table.columns.len() as u64);
             shared.checkpoints.note_unlogged(&shared.options, moved.bytes);
-            shared.vacuum.add(moved.rows);
+            shared.merges.add(moved.rows);
         }
         let entry = if moved.last == end { Some(state.applied().index()) } else { before.entry };
         self.divisions.entry(parent).or_default().insert(id, Progress { next: moved.last + 1, entry });

@@ -55,7 +55,7 @@ impl Applier {
         }
         // Only now, so that nobody waits for it.
         let flushed = self.flush_due();
-        self.compactor.yield_to(begun.elapsed());
+        self.background.yield_to(begun.elapsed());
         self.steps_until = Instant::now() + begun.elapsed().min(LONGEST_STEP);
         self.or_halt("applying", flushed).is_some()
     }

@@ -33,6 +33,7 @@ impl Applier {
         }
         self.settle_for(&snapshot.manifest)?;
         self.compactor.forget(part, &shared);
+        self.forget_indexes(part)?;
         let state = shared.partitions.get(part);
         let (installed, committed, _no_checkpoint) = loop {
             let (no_checkpoint, (step, committed)) =

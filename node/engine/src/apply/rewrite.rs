@@ -17,7 +17,7 @@ use duckdb::Connection;
 use raftduck_duckdb::Fault;
 use raftduck_duckdb::instance::BLOCK_BYTES;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{LogIndex, PartitionId, RowIds, Table, TableId};
+use raftduck_model::{EntrySpan, Feature, LogIndex, PartitionId, RowIds, Table, TableId};
 use raftduck_txn::Effect;
 
 use self::deletion::{Deletion, ListedRow};
@@ -31,11 +31,15 @@ use crate::apply::decode::{Action, RowChange};
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
 use crate::past;
+use crate::spans::HiddenSpan;
+use crate::store::layout::Compaction;
 use crate::write_buffer::Scope;
 
 pub(super) const OVERTAKEN: &str = "rows that this entry deletes no longer exist, or have changed";
 /// So many rows of spans bring the next checkpoint as much closer as one other row. A restart deletes them that much faster.
 pub(super) const SPAN_DISCOUNT: usize = 64;
+/// The most separate ranges of a table's hidden rows in one partition.
+const MAX_HIDDEN_RANGES: usize = 32;
 
 /// A rewrite that is to be applied: its idempotency key is new, its table exists, and the ledger takes it.
 struct Write {
@@ -106,15 +110,21 @@ impl Applier {
         let listed = gone.len();
         gone.sort_unstable();
         gone.dedup_by_key(|(part, row, _)| (*part, *row));
-        let by_key = keys.as_ref().map_or(0, |(keys, _)| 2 * keys.num_rows() as u64);
+        let by_key = keys.as_ref().map_or(0, |(sought, _)| 2 * sought.keys.num_rows() as u64);
         let run_groups = self.shared.layout(&physical.definition).groups;
         let (mut blocks, mut spanned) = (by_key + most_listed_blocks(&gone, run_groups), 0);
-        let mut deletions = self.listed_deletions(physical, &gone, &writes)?;
+        let (mut deletions, mut hidden) = (self.listed_deletions(physical, &gone, &writes)?, Vec::new());
         for Write { entry, change, index, .. } in &writes {
-            let Some(deletion) = Deletion::of_spans(&self.shared.aliases(), table, entry.part, &change.gone, *index)
-            else {
+            let Some(deletion) = Deletion::of_spans(&self.shared, table, entry.part, &change.gone, *index) else {
                 continue;
             };
+            spanned += change.gone.rows();
+            if entry.ledger.is_some() && self.may_hide(table, entry.part, &change.gone) {
+                let span =
+                    |&EntrySpan { first, last, .. }| HiddenSpan { part: entry.part, first, last, deleted_by: *index };
+                hidden.push((deletion, change.gone.spans().iter().map(span).collect()));
+                continue;
+            }
             let mut estimate = most_span_blocks(&change.gone, run_groups);
             // Counting takes as long as deleting, but less than tombstones.
             if self.held_by_deleting(table, estimate)?.1 {
@@ -122,11 +132,10 @@ impl Applier {
                     2 * self.write(|connection, _, _| deletion.row_groups(connection, self.shared.row_group_rows()))?;
             }
             blocks += estimate;
-            spanned += change.gone.rows();
             deletions.push((deletion, None));
         }
         let (held, is_large) = self.held_by_deleting(table, blocks)?;
-        let deletes = !deletions.is_empty() || keys.is_some();
+        let deletes = !deletions.is_empty() || !hidden.is_empty() || keys.is_some();
         let has_past = deletes && writes.iter().all(|write| write.entry.ledger.is_some());
         if has_past {
             self.create_past(table)?;
@@ -137,12 +146,24 @@ impl Applier {
             entries: writes.iter().map(|write| (write.entry.part, LogIndex(write.entry.id.index))).collect(),
             keys,
             deletions,
+            hidden,
             listed,
             spanned,
             replaced: 0,
             held,
             is_large,
         })
+    }
+
+    /// Whether to hide spans instead of moving their rows. Each range costs every scan a little, except for a floor.
+    fn may_hide(&self, table: TableId, part: PartitionId, gone: &RowIds) -> bool {
+        let shared = &self.shared;
+        let mut ranges = shared.table_rows(table, [part]).hidden().remove(&part).unwrap_or_default();
+        let before = ranges.len();
+        gone.spans().iter().for_each(|span| drop(ranges.insert(span.first..=span.last)));
+        let is_worth = gone.rows() as u64 >= shared.row_group_rows() || shared.options.compaction == Compaction::Eager;
+        let is_free = ranges.len() <= before.max(usize::from(ranges.floor() > 0));
+        Feature::HiddenSpans.is_at(shared.schemas.level()) && (is_free || is_worth && ranges.len() <= MAX_HIDDEN_RANGES)
     }
 
     /// One for each partition that has a hint, and one for all others.
@@ -155,12 +176,13 @@ impl Applier {
         let (table, mut deletions, mut others) = (physical.definition.id, Vec::new(), Vec::new());
         for rows in gone.chunk_by(|one, next| one.0 == next.0) {
             match self.sort_hint(physical, rows[0].0, writes) {
-                Some(hint) => deletions
-                    .extend(Deletion::of_listed(&self.shared.aliases(), table, rows)?.map(|it| (it, Some(hint)))),
+                Some(hint) => {
+                    deletions.extend(Deletion::of_listed(&self.shared, table, rows)?.map(|it| (it, Some(hint))))
+                }
                 None => others.extend_from_slice(rows),
             }
         }
-        deletions.extend(Deletion::of_listed(&self.shared.aliases(), table, &others)?.map(|it| (it, None)));
+        deletions.extend(Deletion::of_listed(&self.shared, table, &others)?.map(|it| (it, None)));
         Ok(deletions)
     }
 

@@ -15,7 +15,7 @@ use crate::apply::catalog::{Catalog, PhysicalTable, column_weight, physical_colu
 use crate::apply::conversion;
 use crate::relation::Relation;
 use crate::store::options::row_group_rows;
-use crate::system_tables;
+use crate::{spans, system_tables};
 
 /// The memory that DuckDB takes for each field of an added column, per row. A long default takes more.
 const FIELD_BYTES: u64 = 16;
@@ -69,6 +69,11 @@ pub(crate) fn set_schema(
 /// The number of rows of each physical table, by its name. Deleted rows count until they are removed from the file.
 pub(crate) type TableSizes = HashMap<String, u64>;
 
+pub(crate) fn table_sizes(connection: &Connection) -> Result<TableSizes, Fault> {
+    let sql = "SELECT table_name, estimated_size FROM duckdb_tables() WHERE database_name = 'store'";
+    Ok(connection.prepare(sql)?.query_map([], |row| row.try_into())?.collect::<Result<_, _>>()?)
+}
+
 /// Prepares the physical tables that these definitions will change, and returns the sizes for [`migrate_physical`]. Call
 /// this right before the transaction that changes them, with no checkpoint in between.
 ///
@@ -85,10 +90,7 @@ pub(crate) fn prepare_migration<'a>(
     if wider.is_empty() {
         return Ok(TableSizes::new());
     }
-    let sql = "SELECT table_name, estimated_size FROM duckdb_tables() WHERE database_name = 'store'";
-    let mut statement = connection.prepare(sql)?;
-    let sizes = statement.query_map([], |row| Ok((row.get::<_, String>(0)?, row.get::<_, u64>(1)?)))?;
-    let sizes = sizes.collect::<Result<TableSizes, _>>()?;
+    let sizes = table_sizes(connection)?;
     for name in wider.iter().filter(|name| sizes.get(*name).is_some_and(|rows| *rows > most)) {
         begin_row_group(connection, name)?;
     }
@@ -327,6 +329,7 @@ pub(crate) fn drop_table(
 /// Drops a physical table that no partition here knows any more.
 pub(crate) fn drop_physical(connection: &Connection, table: TableId) -> Result<(), Fault> {
     system_tables::set_physical(connection, table, None)?;
+    spans::delete(connection, table, "true")?;
     connection.execute("DELETE FROM store.main.compacted WHERE table_id = ?", [table.0])?;
     connection.execute_batch(&format!("DROP TABLE IF EXISTS store.main.{}", Relation::Past(table).name()))?;
     Ok(connection.execute_batch(&format!("DROP TABLE IF EXISTS store.main.{}", table.physical_name()))?)

@@ -85,6 +85,12 @@ impl Sweep {
         Self::new(vec![(Relation::Live(table), rows.into())])
     }
 
+    /// With further rows, before it has begun.
+    pub(crate) fn and(mut self, tables: impl IntoIterator<Item = (Relation, Arc<str>)>) -> Self {
+        self.tables.extend(tables);
+        self
+    }
+
     pub(crate) fn is_done(&self) -> bool {
         self.tables.is_empty()
     }
@@ -201,6 +207,12 @@ impl Applier {
             write::atomically(connection, || next.resume(&self.shared, connection, &must_pause))?;
             Ok(next)
         })
+    }
+
+    /// Continues for the time of a step, within a quarter of the memory.
+    pub(super) fn sweep_briefly(&self, sweep: Sweep) -> Result<Sweep, Fault> {
+        let (end, share) = (self.step_end(), self.shared.options.memory_bytes / 4);
+        self.sweep_step(sweep, |held| held > share || Instant::now() > end)
     }
 
     /// Deletes the rows that have tombstones, and then the tombstones.

@@ -10,13 +10,14 @@ use raftduck_model::{PartitionId, Stamp, TableId};
 use raftduck_txn::{Effect, Span};
 
 use super::aliases::Aliases;
+use super::catalog::Catalog;
 use super::sweep::Sweep;
 use super::{Applier, no_outcome};
 use crate::apply::plan::DecodedEntry;
 use crate::apply::reply::ApplyOutcome;
-use crate::past;
 use crate::query::snapshot::is_in;
 use crate::write_buffer::Scope;
+use crate::{past, spans};
 
 /// The most spans in the condition of one sweep.
 const SWEPT_SPANS: usize = 64;
@@ -28,7 +29,11 @@ impl Applier {
             Some(Effect::Undo(spans)) => self.undo(entry, spans),
             Some(Effect::Purge(table, stamp)) => {
                 let part = entry.part;
-                let outcome = self.commit_one(entry)?;
+                let (outcome, ()) = if self.shared.spans.of(table).is_empty() {
+                    (self.commit_one(entry)?, ())
+                } else {
+                    self.commit_with(entry, |connection, _| spans::expire(connection, part, table, stamp))?
+                };
                 self.purge(part, table, stamp).map(|()| outcome)
             }
             _ => self.commit_one(entry),
@@ -37,21 +42,33 @@ impl Applier {
 
     fn undo(&mut self, entry: DecodedEntry, spans: Vec<Span>) -> Result<ApplyOutcome, Fault> {
         self.sweep_writes(spans.clone())?;
-        let (entries, shared) = ([entry], Arc::clone(&self.shared));
-        let plan = self.plan(&entries);
-        let (_, (rows, committed)) = self.write_entries(&entries, None, |connection, catalog, journal| {
+        let aliases = self.shared.aliases();
+        let (outcome, rows) = self.commit_with(entry, |connection, catalog| {
             let with_past = spans
                 .iter()
                 .filter(|span| catalog.physical(span.table).is_some() && catalog.learned.has_past(span.table));
-            let restored = with_past.map(|span| restore(connection, &shared.aliases(), span));
-            let done = shared.commit(connection, || restored.sum::<Result<u64, Fault>>())?;
+            with_past.map(|span| restore(connection, &aliases, span)).sum()
+        })?;
+        self.note_deleted(rows);
+        Ok(outcome)
+    }
+
+    /// Applies an entry without rows, in one transaction with work on deleted rows.
+    fn commit_with<T>(
+        &mut self,
+        entry: DecodedEntry,
+        work: impl Fn(&Connection, &Catalog) -> Result<T, Fault>,
+    ) -> Result<(ApplyOutcome, T), Fault> {
+        let (entries, shared) = ([entry], Arc::clone(&self.shared));
+        let plan = self.plan(&entries);
+        let (_, (done, committed)) = self.write_entries(&entries, None, |connection, catalog, journal| {
+            let done = shared.commit_spans(connection, || work(connection, catalog))?;
             journal.note(&plan);
             Ok(done)
         })?;
         let outcome = self.publish(plan).pop();
         drop(committed);
-        self.note_deleted(rows);
-        outcome.ok_or_else(no_outcome)
+        Ok((outcome.ok_or_else(no_outcome)?, done))
     }
 
     /// Whether undoing a transaction's applied writes may bring rows back.
@@ -93,6 +110,7 @@ impl Applier {
 
 /// Puts back the rows that the writes have deleted, unless they have inserted them too. Returns the number of both.
 fn restore(connection: &Connection, aliases: &Aliases, span: &Span) -> Result<u64, Fault> {
+    spans::delete(connection, span.table, &format!("part = {} AND {}", span.partition, is_in("del", span)))?;
     let (live, past) = (span.table.physical_name(), past::name(span.table));
     let parts = aliases.rows_of(span.partition);
     let (inserted, deleted) = (is_in("_idx", span), is_in("_del", span));

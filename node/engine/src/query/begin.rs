@@ -5,28 +5,28 @@
 //! queries. A transaction sees the file as of its first read. So that first read, and the look at the state in memory,
 //! both happen between the same two commits.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use duckdb::Connection;
 use raftduck_duckdb::instance::Connector;
 use raftduck_duckdb::running::{Query, RegisteredQuery};
-use raftduck_duckdb::{Fault, QueryError, transaction};
-use raftduck_model::{LogIndex, PartitionId};
+use raftduck_duckdb::{Fault, Operator, QueryError, transaction};
+use raftduck_model::PartitionId;
 
 use crate::ResultInfo;
-use crate::query::changes::Changes;
-use crate::query::session::{IdleSessions, QuerySession, Views};
+use crate::query::lookup::{self, IndexScans};
+use crate::query::session::{IdleSessions, IndexedRows, QuerySession};
 use crate::query::slots::Slot;
-use crate::query::snapshot::Filter;
 use crate::query::spec::QuerySpec;
-use crate::query::view::Shown;
+use crate::query::views::Views;
 use crate::store::shared::Shared;
 
 /// A query whose transaction has begun, and the state that the transaction sees.
 pub(crate) struct StartedQuery {
     pub session: QuerySession,
     pub info: ResultInfo,
+    /// What indexes have spared it.
+    pub operators: Vec<Operator>,
 }
 
 /// Makes the connection's transaction read from the file, so that it sees no later commit.
@@ -61,7 +61,7 @@ fn open_session(
 ) -> Result<QuerySession, Fault> {
     let _attached = shared.attachment.keep_attached();
     shared.check_halted()?;
-    sessions.take(connector, &current_views(shared, spec).0, &spec.query_tables)
+    sessions.take(connector, &Views::current(shared, spec).0, &spec.query_tables)
 }
 
 /// Starts the query. Commits wait for a fraction of a millisecond.
@@ -77,8 +77,10 @@ pub(crate) fn begin(
     let mut ready = (!spec.query_tables.is_empty()).then(with_given).transpose()?;
     let _attached = shared.attachment.keep_attached();
     shared.check_halted()?;
+    let mut probed = None;
     loop {
-        let (views, _) = current_views(shared, spec);
+        let (views, read) = Views::current(shared, spec);
+        let parts = Vec::from_iter(read.into_keys());
         // The tables sent with the query are created before its transaction begins, so that DuckDB knows as much about
         // them as about others.
         let session = match ready.take().filter(|ready| ready.views == views) {
@@ -89,23 +91,30 @@ pub(crate) fn begin(
         };
         // The transaction does not read from the file yet, so commits need not wait for this.
         let session = session.and_then(|session| {
+            let scans = probed.get_or_insert_with(|| lookup::probe(shared, &session.connection, spec, &parts));
+            let session = session.restrict_to(indexed_rows(shared, scans, &views, &parts))?;
             transaction::begin_read(&session.connection)?;
             Ok(session)
         });
 
         let between_commits = shared.commits.read();
-        let (now, applied) = current_views(shared, spec);
-        if now == views {
+        let (now, applied) = Views::current(shared, spec);
+        let is_current = |session: &QuerySession| {
+            probed.as_ref().is_none_or(|scans| session.indexed == indexed_rows(shared, scans, &views, &parts))
+        };
+        if now == views && session.as_ref().ok().is_none_or(is_current) {
             let session = session?;
             pin_snapshot(&session.connection)?;
             let changed = shared.partitions.last_changes(&spec.watched, applied.keys().copied());
             session.buffered.iter().for_each(|rows| rows.fill(&shared.buffer, &applied));
             drop(between_commits);
             query.reads_on(&session.connection);
-            session.unapplied.iter().try_for_each(|rows| rows.add(&spec.unapplied, &applied))?;
-            let without_rows = views.stored.iter().any(Option::is_none);
-            let is_filtered = views.filters.iter().any(Option::is_some) || !spec.table_snapshots.is_empty();
-            return Ok(StartedQuery { session, info: ResultInfo { applied, changed, without_rows, is_filtered } });
+            session.unapplied.values().try_for_each(|rows| rows.add(&spec.unapplied, &applied))?;
+            let without_rows = views.tables.iter().any(|view| view.stored.is_none());
+            let is_filtered = views.tables.iter().any(|view| view.filter.is_some()) || !spec.table_snapshots.is_empty();
+            let operators = probed.into_iter().flat_map(IndexScans::into_values).map(|scan| scan.operator).collect();
+            let info = ResultInfo { applied, changed, without_rows, is_filtered };
+            return Ok(StartedQuery { session, info, operators });
         }
         // A table changed, or a partition was added or removed, while the views were made.
         if query.ended().is_some() {
@@ -114,46 +123,14 @@ pub(crate) fn begin(
     }
 }
 
+/// Partitions may have got rows since the indexes were asked.
+fn indexed_rows(shared: &Shared, scans: &IndexScans, views: &Views, parts: &[PartitionId]) -> IndexedRows {
+    let valid = scans.iter().filter(|(place, scan)| views.tables[**place].stored == Some(scan.version));
+    valid.map(|(place, scan)| (*place, scan.probe.conditions(shared, parts))).collect()
+}
+
 /// Refuses a query for columns that were changed or dropped here. Its views are wrong then, if they could be made.
 pub(super) fn check_current(shared: &Shared, spec: &QuerySpec) -> Result<(), QueryError> {
     let outdated = spec.tables.iter().find(|table| shared.schemas.is_outdated(table));
     outdated.map_or(Ok(()), |table| Err(QueryError::Altered(table.name.clone())))
-}
-
-/// The views that the query needs now, and the last applied entry of each partition that it reads.
-pub(super) fn current_views(shared: &Shared, spec: &QuerySpec) -> (Views, BTreeMap<PartitionId, LogIndex>) {
-    let (mut others, is_any_staged) = (shared.partitions.indexes(), shared.schemas.is_any_staged());
-    if is_any_staged {
-        others.retain(|partition, _| !shared.schemas.is_staged(*partition));
-    }
-    let applied: BTreeMap<_, _> = match &spec.partitions {
-        // Not the reverse: a search for each held partition in the list takes long if there are many, and commits wait.
-        Some(named) => named.iter().filter_map(|partition| others.remove_entry(partition)).collect(),
-        None => std::mem::take(&mut others),
-    };
-    let mut aliases = shared.aliases();
-    let [wanted, others] =
-        [&applied, &others].map(|parts| parts.keys().flat_map(|part| aliases.labels(*part)).collect());
-    aliases.0.retain(|parent, _| applied.contains_key(parent));
-    // There may be rows of a partition without an applied index, while it is removed or installed in steps.
-    let shown = if !is_any_staged && shared.inconsistent.lock().is_empty() {
-        Shown::cheapest(wanted, others)
-    } else {
-        Shown::Only(wanted)
-    };
-    let stored = spec.tables.iter().map(|table| shared.schemas.stored_version(table.id)).collect();
-    let long = spec.tables.iter().any(|table| shared.schemas.pads.are_in(table.id));
-    let tombstones = *shared.tombstones.lock();
-    let tombstones = tombstones.filter(|(_, deleted_from)| spec.tables.iter().any(|table| table.id == *deleted_from));
-    let buffered = spec.tables.iter().filter_map(|table| shared.buffer.definition(table.id)).collect();
-    let unapplied = spec.unapplied.iter().map(|entry| entry.table).collect();
-    let (mut filters, mut changes) = (Vec::new(), Vec::new());
-    for table in &spec.tables {
-        let own = spec.table_snapshots.get(&table.name);
-        let visibility = own.map_or(&spec.visibility, |own| &own.visibility);
-        filters.push(Filter::new(shared, visibility, table.id, applied.keys().copied()));
-        changes.push(own.and_then(|own| Changes::new(table, own, shared.schemas.has_past(table.id))));
-    }
-    let tables = spec.tables.clone();
-    (Views { tables, stored, filters, changes, shown, aliases, long, tombstones, buffered, unapplied }, applied)
 }

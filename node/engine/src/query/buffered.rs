@@ -8,10 +8,8 @@ use raftduck_model::{LogIndex, PartitionId, Table, TableId};
 use raftduck_rows::arrow_schema;
 
 use crate::apply::catalog::physical_columns;
+use crate::table_rows::NO_ROWID;
 use crate::write_buffer::WriteBuffer;
-
-/// The `rowid` of all buffered rows: above those in the file, where they will be.
-pub(super) const ROWID: i64 = 1 << 62;
 
 /// The buffered rows of one table.
 pub(crate) struct BufferedRows {
@@ -30,15 +28,9 @@ impl BufferedRows {
     pub(crate) fn fill(&self, buffer: &WriteBuffer, partitions: &BTreeMap<PartitionId, LogIndex>) {
         buffer.rows(self.columns.id, |part| partitions.contains_key(&part)).iter().for_each(|rows| self.scan.add(rows));
     }
-}
 
-/// The SQL for all rows of a physical table. `buffered` may have some of them.
-pub(crate) fn relation(table: TableId, buffered: &[BufferedRows]) -> String {
-    let name = format!("store.main.{}", table.physical_name());
-    match buffered.iter().find(|rows| rows.columns.id == table) {
-        Some(BufferedRows { scan, columns }) => {
-            format!("(SELECT *, rowid FROM {name} UNION ALL SELECT *, {ROWID} FROM ({}))", scan.select(columns))
-        }
-        None => name,
+    /// A SELECT of them with the columns of the physical table and a `rowid`, if they are this table's.
+    pub(crate) fn select(&self, table: TableId) -> Option<String> {
+        (self.columns.id == table).then(|| format!("SELECT *, {NO_ROWID} FROM ({})", self.scan.select(&self.columns)))
     }
 }

@@ -5,7 +5,8 @@ use raftduck_model::time_travel::{CHANGE_TYPE, COMMIT_TIMESTAMP, Origin, POSITIO
 use raftduck_model::{Slot, Stamp, Table};
 use raftduck_txn::{CommittedSpan, TableSnapshot};
 
-use crate::query::view::STORED_COLUMNS;
+use crate::scan::Scan;
+use crate::table_rows::STORED_COLUMNS;
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Changes {
@@ -17,12 +18,11 @@ pub(crate) struct Changes {
     settled: Stamp,
     /// The text of a list. DuckDB casts it many times faster than it parses as many constants.
     commits: String,
-    pub has_past: bool,
 }
 
 impl Changes {
     /// None if the table is not one of changes.
-    pub(crate) fn new(table: &Table, snapshot: &TableSnapshot, has_past: bool) -> Option<Self> {
+    pub(crate) fn new(table: &Table, snapshot: &TableSnapshot) -> Option<Self> {
         let PastRows::Changes { after, origin } = table.time_travel?.rows else { return None };
         let firsts = snapshot.commits.iter().map(|commit| commit.span.first.previous());
         let settled = firsts.fold(after.unwrap_or_default(), Stamp::min);
@@ -32,28 +32,30 @@ impl Changes {
             commits +=
                 &format!("{}[{},{low},{high},{stamp}]", if commits.is_empty() { "" } else { "," }, span.partition);
         }
-        Some(Self { origin, after, until: snapshot.visibility.stamp, settled, commits, has_past })
+        Some(Self { origin, after, until: snapshot.visibility.stamp, settled, commits })
     }
 
-    /// The SQL after FROM for the snapshot's `rows` as changes. When they were committed is not known.
-    pub(crate) fn of_snapshot(&self, rows: &str) -> String {
+    /// The snapshot's `rows` as changes. When they were committed is not known.
+    pub(crate) fn of_snapshot(&self, rows: &Scan) -> Scan {
         let position = self.origin.position_sql(&self.until.to_string());
-        format!(
-            "(SELECT {STORED_COLUMNS}, 'insert' AS {CHANGE_TYPE}, NULL::TIMESTAMPTZ AS {COMMIT_TIMESTAMP},
-                     {position} AS {POSITION} FROM {rows}) WHERE true"
-        )
+        rows.project(format!(
+            "{STORED_COLUMNS}, 'insert' AS {CHANGE_TYPE}, NULL::TIMESTAMPTZ AS {COMMIT_TIMESTAMP}, {position} AS {POSITION}"
+        ))
     }
 
-    /// The same for the changes after a stamp. `live` and `past` have all rows of both tables, and end in a condition.
-    pub(crate) fn since(&self, after: Stamp, live: &str, past: Option<&str>) -> String {
+    /// No earlier write is among the changes.
+    pub(crate) fn first_write(&self) -> u64 {
+        self.settled.last_row_index() + 1
+    }
+
+    /// The changes after a stamp. `past` has the rows that were deleted from [`Self::first_write`] on.
+    pub(crate) fn since(&self, after: Stamp, live: &Scan, past: Option<&Scan>) -> Scan {
         let Self { origin, until, settled, commits, .. } = self;
         let (low, high, slots) = (settled.last_row_index(), until.last_row_index(), Slot::MAX.0);
         // `_other` is the write that has inserted a deleted row, and the reverse.
-        let writes = |kind: &str, write: &str, other: &str, rows: &str| {
-            format!(
-                "SELECT {STORED_COLUMNS}, '{kind}' AS {CHANGE_TYPE}, {write} AS _write, {other} AS _other
-                 FROM {rows} AND {write} > {low} AND {write} <= {high}"
-            )
+        let writes = |kind: &str, write: &str, other: &str, rows: &Scan| {
+            let rows = rows.clone().filter(format!("{write} > {low} AND {write} <= {high}"));
+            rows.select(format!("{STORED_COLUMNS}, '{kind}' AS {CHANGE_TYPE}, {write} AS _write, {other} AS _other"))
         };
         let mut all = vec![writes("insert", "_idx", "NULL::UBIGINT", live)];
         all.extend(
@@ -65,7 +67,7 @@ impl Changes {
         let (all, is_write, is_other) = (all.join(" UNION ALL "), is_of_commit("_write"), is_of_commit("_other"));
         let (position, tick) = (origin.position_sql("_commit"), Stamp(1).unix_micros());
         let first_of_tick = Stamp(1).row_index(Slot::NONE);
-        format!(
+        Scan::of(format!(
             "(SELECT {STORED_COLUMNS}, {CHANGE_TYPE}, make_timestamptz(_commit::BIGINT * {tick}) AS {COMMIT_TIMESTAMP},
                      {position} AS {POSITION}
               FROM (SELECT writes.*,
@@ -75,7 +77,7 @@ impl Changes {
                                FROM (SELECT unnest('[{commits}]'::UBIGINT[][]) AS it)) AS txn
                            ON txn.part = _part AND {is_write}
                     WHERE (_other = _write OR {is_other}) IS NOT TRUE)
-              WHERE _commit > {after}) WHERE true"
-        )
+              WHERE _commit > {after})"
+        ))
     }
 }

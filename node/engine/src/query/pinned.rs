@@ -21,10 +21,11 @@ use raftduck_txn::Visibility;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::buffered::BufferedRows;
-use super::session::Views;
 use super::spec::QuerySpec;
+use super::views::Views;
 use super::{MAX_WAITING_BATCHES, Message, QueryStream, ResultInfo, ResultSender, begin, end_error, run};
 use crate::apply::conversion;
+use crate::scan::Scan;
 use crate::store::changed_keys::KeyCopy;
 use crate::store::shared::Shared;
 
@@ -106,7 +107,7 @@ fn pin(
     transaction::begin_read(&connection)?;
 
     let between_commits = shared.commits.read();
-    let (views, applied) = begin::current_views(shared, &spec);
+    let (views, applied) = Views::current(shared, &spec);
     begin::pin_snapshot(&connection)?;
     let keys = applied.keys().map(|id| (*id, shared.partitions.get(*id).copy_keys(partitions[id].keys))).collect();
     let buffered: Arc<[BufferedRows]> = views.buffered_rows()?.into();
@@ -120,7 +121,7 @@ fn pin(
         partitions.iter().any(|(id, copied)| changes.get(id).is_none_or(|last| *last > copied.rows))
     };
     let changed_tables = tables.iter().copied().filter(is_changed).collect();
-    let pending_tables = tables.iter().zip(&views.filters).filter_map(|(id, it)| it.as_ref().map(|_| *id)).collect();
+    let pending_tables = views.tables.iter().filter(|view| view.filter.is_some()).map(|view| view.table.id).collect();
     let (running, query) = (Arc::clone(&shared.running), Arc::clone(query));
     let pinned =
         PinnedRead { applied, changed_tables, pending_tables, keys, views, buffered, statements, running, query };
@@ -140,8 +141,8 @@ fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Stat
         let spec = QuerySpec::new(sql, Vec::new(), Duration::ZERO);
         let checked = check_one_select(connection, &spec.sql);
         let prepared = checked.and_then(|_| Ok(prepare_stored(connection, &spec.sql)?));
-        if let Err(error) =
-            prepared.and_then(|prepared| run(connection, prepared, &spec, ResultInfo::default(), &[], &output))
+        if let Err(error) = prepared
+            .and_then(|prepared| run(connection, prepared, &spec, ResultInfo::default(), (&[], Vec::new()), &output))
         {
             return output.send(Message::Failed(query.ended().map_or(error, end_error)));
         }
@@ -162,18 +163,18 @@ impl PinnedRead {
     /// The rows that meet a condition on the same columns. The hidden columns follow the table's own.
     pub async fn rows(&self, table: &Table, condition: &str) -> Result<QueryStream, QueryError> {
         let Some((stored, from)) = self.stored(table)? else { return self.query_ids(table, "FROM ids").await };
-        let rows = conversion::stored_rows(&table.at(stored), format!("{from} AND ({condition})"));
+        let rows = conversion::stored_rows(&table.at(stored), from.filter(condition).to_string());
         let Projection { values, from } = table.convert(stored, rows, &HIDDEN_COLUMNS);
         let named = values.iter().zip(&table.columns);
         let named: Vec<_> = named.map(|(value, column)| format!("{value} AS {}", quoted(&column.name))).collect();
         self.run(format!("SELECT {}, {} FROM {from}", named.join(", "), HIDDEN_COLUMNS.join(", "))).await
     }
 
-    /// The version of the physical table, and the SQL after FROM for its visible rows. None if the store has none.
-    fn stored(&self, table: &Table) -> Result<Option<(SchemaVersion, String)>, QueryError> {
-        let place = self.views.tables.iter().position(|pinned| pinned.id == table.id);
-        let place = place.filter(|place| self.views.stored[*place] <= Some(table.stored_version()));
-        Ok(self.views.rows(place.ok_or_else(|| QueryError::Altered(table.name.clone()))?, &self.buffered))
+    /// The version of the physical table, and its visible rows. None if the store has none.
+    fn stored(&self, table: &Table) -> Result<Option<(SchemaVersion, Scan)>, QueryError> {
+        let view = self.views.tables.iter().find(|pinned| pinned.table.id == table.id);
+        let view = view.filter(|view| view.stored <= Some(table.stored_version()));
+        Ok(view.ok_or_else(|| QueryError::Altered(table.name.clone()))?.scan(&self.views.shown, &self.buffered, None))
     }
 
     async fn run(&self, sql: String) -> Result<QueryStream, QueryError> {

@@ -5,8 +5,7 @@
 //! query often takes longer. Nothing else of a query remains on its connection: `sql` refuses the functions that change
 //! a session, and a connection is closed if its query failed or was ended.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use duckdb::Connection;
 use parking_lot::Mutex;
@@ -16,86 +15,27 @@ use raftduck_duckdb::instance::Connector;
 use raftduck_duckdb::running::Query;
 use raftduck_duckdb::time_zone::ConnectionZone;
 use raftduck_duckdb::{Fault, QueryTable, scanned, transaction};
-use raftduck_model::{PartitionId, SchemaVersion, Table, TableId};
 
-use crate::apply::aliases::Aliases;
-use crate::past;
-use crate::query::buffered::{self, BufferedRows};
-use crate::query::changes::Changes;
-use crate::query::snapshot::Filter;
+use crate::query::buffered::BufferedRows;
 use crate::query::spec::QuerySpec;
 use crate::query::unapplied::UnappliedRows;
 use crate::query::view;
-use crate::query::view::{STORED_COLUMNS, Shown};
+use crate::query::views::Views;
 
 /// Tables that were sent with earlier queries may take this fraction of one query's memory: a fourth.
 const GIVEN_FRACTION: u64 = 4;
 
-/// The views that a session has under the tables' public names.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Views {
-    pub tables: Vec<Table>,
-    /// The version of each physical table, or `None` if the store does not have it.
-    pub stored: Vec<Option<SchemaVersion>>,
-    /// For each table that needs one.
-    pub filters: Vec<Option<Filter>>,
-    /// For each table of changes.
-    pub changes: Vec<Option<Changes>>,
-    pub shown: Shown,
-    /// Those of the partitions that are shown.
-    pub aliases: Aliases,
-    /// Whether some of the tables have long rows, and so padding rows.
-    pub long: bool,
-    /// The partition and table whose rows have tombstones.
-    pub tombstones: Option<(PartitionId, TableId)>,
-    /// The physical tables that have rows in the write buffer.
-    pub buffered: Vec<Arc<Table>>,
-    /// The tables that have further rows in [`QuerySpec::unapplied`].
-    pub unapplied: BTreeSet<TableId>,
-}
-
-impl Views {
-    pub(super) fn buffered_rows(&self) -> Result<Vec<BufferedRows>, Fault> {
-        self.buffered.iter().map(|definition| BufferedRows::new(definition)).collect()
-    }
-
-    /// The version of the physical table at this place, if there is one, and the SQL after FROM for the rows that queries
-    /// see. It ends in a condition.
-    pub(super) fn rows(&self, place: usize, buffered: &[BufferedRows]) -> Option<(SchemaVersion, String)> {
-        let (table, version) = (self.tables.get(place)?.id, (*self.stored.get(place)?)?);
-        let has_tombstones = self.tombstones.is_some_and(|(_, deleted_from)| deleted_from == table);
-        let stored = self
-            .aliases
-            .resolve(buffered::relation(table, buffered) + &view::visible_rows(&self.shown, has_tombstones));
-        let deleted = || {
-            self.aliases.resolve(format!("store.main.{}{}", past::name(table), view::visible_rows(&self.shown, false)))
-        };
-        let changes = self.changes.get(place)?.as_ref();
-        if let Some(changes @ Changes { after: Some(after), .. }) = changes {
-            return Some((version, changes.since(*after, &stored, changes.has_past.then(deleted).as_deref())));
-        }
-        let rows = match self.filters.get(place)? {
-            None => stored,
-            Some(Filter { live, past: None }) => format!("{stored} AND {live}"),
-            Some(Filter { live, past: Some(past) }) => format!(
-                "(SELECT {STORED_COLUMNS}, rowid FROM {stored} AND {live}
-                  UNION ALL SELECT {STORED_COLUMNS}, {} FROM {} AND {past}) WHERE true",
-                buffered::ROWID,
-                deleted(),
-            ),
-        };
-        let rows = changes.map(|changes| changes.of_snapshot(&rows)).unwrap_or(rows);
-        Some((version, rows))
-    }
-}
+/// For the tables at these places, what an index has found: see [`crate::index::Probe::conditions`].
+pub(super) type IndexedRows = BTreeMap<usize, Vec<String>>;
 
 /// A DuckDB connection with its views. It has no transaction while it is idle.
 pub(crate) struct QuerySession {
     pub connection: Connection,
     pub views: Views,
+    pub indexed: IndexedRows,
     /// These two are empty while the session is idle.
     pub buffered: Vec<BufferedRows>,
-    pub unapplied: Vec<UnappliedRows>,
+    pub unapplied: BTreeMap<usize, UnappliedRows>,
     /// The tables that were sent with its last query, which still exist.
     given: Vec<QueryTable>,
     given_bytes: u64,
@@ -109,25 +49,19 @@ pub(crate) struct QuerySession {
 impl QuerySession {
     fn open(connector: &Connector, views: &Views) -> Result<Self, Fault> {
         let connection = connector.connect()?;
-        let (buffered, mut unapplied) = (views.buffered_rows()?, Vec::new());
-        for (place, table) in views.tables.iter().enumerate() {
-            let mut select = view::select(table, views.rows(place, &buffered));
-            if views.unapplied.contains(&table.id) {
-                let rows = UnappliedRows::new(table)?;
-                select = format!("{select} UNION ALL {}", rows.scan.select(table));
-                unapplied.push(rows);
-            }
-            view::create(&connection, table, &select)?;
-        }
+        let unapplied = views.tables.iter().enumerate().filter(|(_, view)| view.has_unapplied);
+        let unapplied = unapplied.map(|(place, view)| Ok((place, UnappliedRows::new(&view.table)?)));
+        let (buffered, unapplied) = (views.buffered_rows()?, unapplied.collect::<Result<_, Fault>>()?);
         if views.long {
             // With these operators, DuckDB collects the rows that pass a filter or a join until they are 2,048, and
             // does not count their memory: 1.5 GB of texts of 1 MB at a limit of 256 MB.
             connection.execute_batch("SET enable_caching_operators = false")?;
         }
         scanned::begin(&connection)?;
-        Ok(Self {
+        let session = Self {
             connection,
             views: views.clone(),
+            indexed: IndexedRows::new(),
             buffered,
             unapplied,
             given: Vec::new(),
@@ -135,7 +69,26 @@ impl QuerySession {
             memory_bytes: 0,
             in_any_order: false,
             zone: ConnectionZone::default(),
-        })
+        };
+        (0..views.tables.len()).try_for_each(|place| session.create_view(place))?;
+        Ok(session)
+    }
+
+    fn create_view(&self, place: usize) -> Result<(), Fault> {
+        let (view, indexed) = (&self.views.tables[place], self.indexed.get(&place).map(Vec::as_slice));
+        let mut select = view::select(&view.table, view.scan(&self.views.shown, &self.buffered, indexed));
+        if let Some(rows) = self.unapplied.get(&place) {
+            select = format!("{select} UNION ALL {}", rows.scan.select(&view.table));
+        }
+        view::create(&self.connection, &view.table, &select)
+    }
+
+    /// Has the views read only these rows. That is faster than another session for each lookup.
+    pub(super) fn restrict_to(mut self, indexed: IndexedRows) -> Result<Self, Fault> {
+        let before = std::mem::replace(&mut self.indexed, indexed);
+        let mut changed = (0..self.views.tables.len()).filter(|place| before.get(place) != self.indexed.get(place));
+        changed.try_for_each(|place| self.create_view(place))?;
+        Ok(self)
     }
 
     /// Prepares the session for a query: creates the tables sent with it, and sets the memory that the query and they
@@ -161,7 +114,7 @@ impl QuerySession {
 
     /// The scans of rows that are not in the file.
     pub(crate) fn scans(&self) -> Vec<&ArrowScan> {
-        self.buffered.iter().map(|rows| &rows.scan).chain(self.unapplied.iter().map(|rows| &rows.scan)).collect()
+        self.buffered.iter().map(|rows| &rows.scan).chain(self.unapplied.values().map(|rows| &rows.scan)).collect()
     }
 
     fn allow_any_order(&mut self, in_any_order: bool) -> Result<(), Fault> {

@@ -12,6 +12,8 @@ pub(crate) struct Filter {
     pub live: String,
     /// That for the rows of its past table, if it may have any.
     pub past: Option<String>,
+    /// As far as it concerns the table.
+    pub visibility: Visibility,
 }
 
 impl Filter {
@@ -30,15 +32,17 @@ impl Filter {
             intents.extend(unsettled.into_iter().map(|intent| (partition, intent)));
             (written, deleted) = (written.max(history.written), deleted.max(history.deleted));
         }
-        let visibility = &visibility.as_applied(table, intents);
+        let mut visibility = visibility.as_applied(table, intents);
         if visibility.sees_all(table, written) {
             return None;
         }
-        let (settled, sees) = (visibility.settled(table), |column| sees(visibility, table, column));
+        visibility.hidden.retain(|span| span.table == table);
+        visibility.own.retain(|span| span.table == table);
+        let (settled, sees) = (visibility.settled(table), |column| sees(&visibility, table, column));
         let live = if visibility.is_speculative { "true".to_owned() } else { sees("_idx") };
         let past = (deleted > settled && shared.schemas.has_past(table))
             .then(|| format!("_del > {} AND {live} AND NOT ({})", settled.last_row_index(), sees("_del")));
-        Some(Self { live, past })
+        Some(Self { live, past, visibility })
     }
 }
 

@@ -11,14 +11,15 @@ use super::*;
 use crate::apply::entry::{ApplyBatch, EngineEntry};
 use crate::query::session::IdleSessions;
 use crate::query::view::Shown;
+use crate::scan::Scan;
 use crate::store::options::StoreOptions;
 use crate::store::{ApplyError, Store};
 
 const ONE: PartitionId = PartitionId(1);
 const TWO: PartitionId = PartitionId(2);
 
-fn stored(shown: &Shown) -> (SchemaVersion, String) {
-    (table().version, format!("store.main.t1{}", view::visible_rows(shown, false)))
+fn stored(shown: &Shown) -> (SchemaVersion, Scan) {
+    (table().version, shown.restrict(Scan::of("store.main.t1")))
 }
 
 fn table() -> Table {

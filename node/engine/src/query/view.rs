@@ -10,19 +10,13 @@ use raftduck_model::time_travel::CHANGE_COLUMNS;
 use raftduck_model::{Column, PartitionId, SchemaVersion, Table};
 
 use crate::apply::{conversion, padding};
-
-/// A join that excludes rows with a tombstone. With a condition instead, DuckDB would copy the table.
-pub(crate) const WITHOUT_TOMBSTONE: &str =
-    " ANTI JOIN store.main.gone AS g ON g.part = _part AND g.idx = _idx AND g.ord = _ord";
+use crate::scan::Scan;
 
 /// A condition that is always true, and keeps DuckDB from optimizing each statement twice.
 ///
 /// DuckDB plans a statement that reads tables again whenever it runs. When it prepares one, it notices that only after
 /// it has optimized it, unless a function's value may change between runs (`LogicalPrepare::RequireOptimizer`).
-pub(crate) const PLAN_ONCE: &str = "getvariable('') IS NULL";
-
-/// The columns of a physical table, which its past table has too.
-pub(crate) const STORED_COLUMNS: &str = "COLUMNS('^(_part|_idx|_ord|c[0-9]+)$')";
+const PLAN_ONCE: &str = "getvariable('') IS NULL";
 
 /// With more ranges of partitions, the condition is a bit mask. Up to 8 ranges were measured, and were faster.
 const MAX_RANGES: usize = 16;
@@ -43,6 +37,11 @@ impl Shown {
         if others.len() < comparisons { Self::Except(others) } else { Self::Only(wanted) }
     }
 
+    /// Leaves out the rows of other partitions, and padding.
+    pub(crate) fn restrict(&self, rows: Scan) -> Scan {
+        rows.filter(self.condition()).filter(PLAN_ONCE)
+    }
+
     fn condition(&self) -> String {
         match self {
             Self::Only(partitions) => partition_filter(partitions),
@@ -57,21 +56,21 @@ impl Shown {
 
 /// Creates the view of a table on a connection.
 pub(crate) fn create(connection: &Connection, table: &Table, select: &str) -> Result<(), Fault> {
-    Ok(connection.execute_batch(&format!("CREATE TEMP VIEW {} AS {select}", quoted(&table.name)))?)
+    Ok(connection.execute_batch(&format!("CREATE OR REPLACE TEMP VIEW {} AS {select}", quoted(&table.name)))?)
 }
 
 /// The SELECT of a table's view. `stored` is the version of the physical table and the SQL for its rows, if there is one.
 ///
 /// The physical table may be older than the definition, or not exist: no log of this store has named this version yet.
 /// The view then converts its rows. If the definition ends in hidden columns or those of changes, the view has them too.
-pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, String)>) -> String {
+pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, Scan)>) -> String {
     let (values, from) = match stored {
         Some((stored, relation)) => {
             let (mut visible, mut carried) = (table.clone(), HIDDEN_COLUMNS.to_vec());
             carried.extend(CHANGE_COLUMNS.map(|(name, _)| name).into_iter().filter(|_| table.is_of_changes()));
             let hidden = visible.columns.extract_if(.., |column| carried.contains(&column.name.as_str()));
             let hidden: Vec<String> = hidden.map(|column| column.name).collect();
-            let rows = conversion::stored_rows(&visible.at(stored), relation);
+            let rows = conversion::stored_rows(&visible.at(stored), relation.to_string());
             let Projection { values, from } = visible.convert(stored, rows, &carried);
             ([values, hidden].concat(), format!("FROM {from}"))
         }
@@ -83,12 +82,6 @@ pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, String)>) -> 
     let column = |(value, column): (&String, &Column)| format!("{value} AS {}", quoted(&column.name));
     let columns: Vec<String> = values.iter().zip(&table.columns).map(column).collect();
     format!("SELECT {} {from}", columns.join(", "))
-}
-
-/// The clauses after a physical table's name that select the rows that queries see. They end in a condition.
-pub(crate) fn visible_rows(shown: &Shown, has_tombstones: bool) -> String {
-    let join = if has_tombstones { WITHOUT_TOMBSTONE } else { "" };
-    format!("{join} WHERE {} AND {PLAN_ONCE}", shown.condition())
 }
 
 /// The number of user columns of each physical table, by its name.

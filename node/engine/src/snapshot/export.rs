@@ -23,7 +23,6 @@ use super::piece::PieceKind;
 use super::source;
 use super::writer::{ExportError, FileKind, Outlet, Writer, encode_manifest, export_error, io_at};
 use crate::query::pool::ThreadPool;
-use crate::query::view;
 use crate::relation::Relation;
 use crate::store::opening::recreate_folder;
 use crate::store::shared::Shared;
@@ -164,11 +163,7 @@ fn export(
 }
 
 fn relations_of(shared: &Shared, part: PartitionId, table: &Table) -> Vec<Rows> {
-    let labels: Vec<_> = shared.aliases().labels(part).map(|label| format!("_part = {label}")).collect();
-    let has_tombstones = *shared.tombstones.lock() == Some((part, table.id));
-    let rows = |relation: Relation| {
-        let join = if has_tombstones && relation == Relation::Live(table.id) { view::WITHOUT_TOMBSTONE } else { "" };
-        Rows { relation, from: format!("store.main.{}{join} WHERE ({})", relation.name(), labels.join(" OR ")) }
-    };
-    Relation::all_of(table.id, &shared.schemas.pasts.read()).map(rows).collect()
+    let rows = shared.table_rows(table.id, [part]);
+    let labels = Vec::from_iter(rows.aliases.labels(part).map(|label| format!("_part = {label}")));
+    Rows::both(table.id, rows.live(), rows.deleted(0), &labels.join(" OR "))
 }

@@ -187,7 +187,7 @@ pub(crate) fn write<'a>(
     // Only the first transaction has tables to widen.
     let most = shared.attachment.max_group_rows();
     let sizes = schema_change::prepare_migration(connection, catalog, &manifest.tables, most)?;
-    shared.commit(connection, || {
+    shared.commit_spans(connection, || {
         let (mut progress, physical) = match before {
             Some(before) => {
                 let mut progress = before.clone();
@@ -203,7 +203,12 @@ pub(crate) fn write<'a>(
                 let old = physical.keys().flat_map(|table| Relation::all_of(*table, &pasts)).collect();
                 let old = match &snapshot.incoming {
                     Some(incoming) => {
-                        stale_rows(&shared.aliases(), part, old, &incoming.plan()?.differences, 0..incoming.first_new)
+                        // The inventory has left out hidden rows, so the snapshot brings what it has of them.
+                        let hidden = physical.keys().filter_map(|table| {
+                            Some((Relation::Live(*table), shared.table_rows(*table, [part]).is_hidden()?.into()))
+                        });
+                        let differences = &incoming.plan()?.differences;
+                        stale_rows(&shared.aliases(), part, old, differences, 0..incoming.first_new).and(hidden)
                     }
                     None => Sweep::of(&shared.aliases(), part, old),
                 };

@@ -7,10 +7,12 @@ use arrow::array::AsArray;
 use arrow::datatypes::{UInt32Type, UInt64Type};
 use duckdb::Connection;
 use raftduck_duckdb::Fault;
+use raftduck_model::TableId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::relation::Relation;
+use crate::scan::Scan;
 
 /// A relation is divided into about so many ranges, of at least about so many rows.
 const RANGES: u64 = 256;
@@ -43,8 +45,7 @@ pub(crate) struct Differences(BTreeMap<String, Vec<Range<u64>>>);
 /// A partition's rows in a relation.
 pub(crate) struct Rows {
     pub relation: Relation,
-    /// The SQL after FROM. It ends in a condition.
-    pub from: String,
+    pub scan: Scan,
 }
 
 impl Inventory {
@@ -98,15 +99,21 @@ impl Differences {
 }
 
 impl Rows {
+    /// The rows of a table that meet a condition on their partition: those that are live, and the deleted ones.
+    pub(crate) fn both(table: TableId, live: Scan, past: Option<Scan>, part: &str) -> Vec<Self> {
+        let scans = [(Relation::Live(table), Some(live)), (Relation::Past(table), past)].into_iter();
+        scans.filter_map(|(relation, scan)| Some(Self { relation, scan: scan?.filter(part) })).collect()
+    }
+
     /// The ends of ranges with similar numbers of rows, from a sample. None if there are no rows.
     fn boundaries(&self, connection: &Connection) -> Result<Option<BTreeSet<u64>>, Fault> {
-        let (written, from) = (self.relation.written(), &self.from);
-        let extent = format!("SELECT count(*), max({written}) FROM {from}");
+        let written = self.relation.written();
+        let extent = self.scan.select(format!("count(*), max({written})"));
         let (rows, Some(last)) = connection.query_row(&extent, [], |row| <(u64, Option<u64>)>::try_from(row))? else {
             return Ok(None);
         };
-        let sample =
-            format!("SELECT {written} FROM {from} AND hash(_idx, _ord) % {} = 0", MIN_RANGE_ROWS.max(rows / RANGES));
+        let is_sampled = format!("hash(_idx, _ord) % {} = 0", MIN_RANGE_ROWS.max(rows / RANGES));
+        let sample = self.scan.clone().filter(is_sampled).select(written);
         let mut ends =
             connection.prepare(&sample)?.query_map([], |row| row.get(0))?.collect::<Result<BTreeSet<u64>, _>>()?;
         ends.insert(last + 1);
@@ -116,7 +123,7 @@ impl Rows {
     /// DuckDB's own hash may change with its version.
     fn digests(&self, connection: &Connection, ends: impl IntoIterator<Item = u64>) -> Result<Vec<Digest>, Fault> {
         let mut digests: Vec<Digest> = ends.into_iter().map(|end| Digest { end, hash: 0 }).collect();
-        let select = format!("SELECT {} AS written, _idx, _ord FROM {}", self.relation.written(), self.from);
+        let select = self.scan.select(format!("{} AS written, _idx, _ord", self.relation.written()));
         for batch in connection.prepare(&select)?.stream_arrow([])? {
             let batch = batch?;
             let [written, indexes] = [0, 1].map(|column| batch.column(column).as_primitive::<UInt64Type>().values());

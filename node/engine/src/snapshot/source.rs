@@ -11,7 +11,6 @@ use raftduck_model::PartitionId;
 use super::incoming::Incoming;
 use super::inventory::{Inventory, Rows};
 use crate::apply::catalog::staging_id;
-use crate::relation::Relation;
 use crate::store::shared::Shared;
 use crate::system_tables::values::ValueLayout;
 use crate::write_buffer::Scope;
@@ -43,16 +42,16 @@ pub(crate) fn begin<T>(
     look()
 }
 
-/// Leaves out the rows with an alias, since the install deletes them.
+/// Leaves out hidden rows and those with an alias, since the install deletes them.
 pub(crate) fn inventory(shared: &Shared, connection: &Connection, incoming: &Incoming) -> Result<Inventory, Fault> {
     let (part, registered) = (incoming.part, register(shared));
     registered.0.on(connection, |connection| {
         let all = begin(shared, connection, &registered.0, part, || {
             let tables =
                 BTreeSet::from_iter([part, staging_id(part)].into_iter().flat_map(|id| shared.schemas.tables(id)));
-            let relations = tables.into_iter().flat_map(|table| Relation::all_of(table, &shared.schemas.pasts.read()));
-            let from = |relation: Relation| format!("store.main.{} WHERE _part = {part}", relation.name());
-            Ok(Vec::from_iter(relations.map(|relation| Rows { relation, from: from(relation) })))
+            let stored = tables.into_iter().map(|table| shared.table_rows(table, [part]));
+            let own = format!("_part = {part}");
+            Ok(Vec::from_iter(stored.flat_map(|rows| Rows::both(rows.table, rows.live(), rows.past_table(), &own))))
         })?;
         Inventory::take(connection, incoming.stream, incoming.first_new, &all)
     })

@@ -152,7 +152,7 @@ impl<'a> Writer<'a> {
         };
         let columns = row_columns(rows.relation, table);
         let names = columns.iter().map(|column| column.name.as_str()).collect::<Vec<_>>().join(", ");
-        self.content(content, &columns, &format!("SELECT {names} FROM {} AND {condition}", rows.from), kind)
+        self.content(content, &columns, &rows.scan.clone().filter(condition).select(names), kind)
     }
 
     pub(super) fn idempotency_keys(&mut self, part: PartitionId) -> Result<(), ExportError> {

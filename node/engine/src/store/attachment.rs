@@ -7,7 +7,7 @@
 //! and not from the table.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use duckdb::Connection;
@@ -67,6 +67,10 @@ pub(crate) struct Attachment {
     reattachments: AtomicU64,
     /// Free bytes in the file for new rows.
     free: AtomicU64,
+    /// The bytes of all its blocks.
+    total: AtomicU64,
+    /// See [`Self::prefer_no_readers`].
+    prefers_no_readers: AtomicBool,
     /// Read-locked while a query begins, and write-locked while the file is detached.
     attached: RwLock<()>,
     /// How many checkpoints have waited in vain since one had the file to itself, and when one last had it or waited.
@@ -87,6 +91,8 @@ impl Attachment {
             values: AtomicU64::new(0),
             reattachments: AtomicU64::new(0),
             free: AtomicU64::new(0),
+            total: AtomicU64::new(0),
+            prefers_no_readers: AtomicBool::new(false),
             attached: RwLock::default(),
             last_alone: Mutex::new((0, Instant::now())),
         };
@@ -104,8 +110,21 @@ impl Attachment {
 
     /// Updates the number of free bytes. DuckDB returns only the free space at the end of the file to the file system.
     pub(crate) fn update_free_bytes(&self, connection: &Connection) {
-        let free = "SELECT free_blocks * block_size FROM pragma_database_size() WHERE database_name = 'store'";
-        self.free.store(connection.query_row(free, [], |row| row.get(0)).unwrap_or_default(), Relaxed);
+        let sql = "SELECT free_blocks * block_size, total_blocks * block_size FROM pragma_database_size()
+                   WHERE database_name = 'store'";
+        let (free, total) = connection.query_row(sql, [], |row| row.try_into()).unwrap_or_default();
+        self.free.store(free, Relaxed);
+        self.total.store(total, Relaxed);
+    }
+
+    /// As of the last checkpoint.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.total.load(Relaxed)
+    }
+
+    /// Has the next checkpoint [wait for readers](Self::wait_for_readers), however recently one did.
+    pub(crate) fn prefer_no_readers(&self) {
+        self.prefers_no_readers.store(true, Relaxed);
     }
 
     /// How many bytes can be written before the file grows, as of the last checkpoint.
@@ -144,16 +163,16 @@ impl Attachment {
         running: &RunningQueries,
         after: Duration,
     ) -> Option<QueryPause<'a>> {
-        let was_held = held.is_some();
+        let (was_held, is_wanted) = (held.is_some(), self.prefers_no_readers.swap(false, Relaxed));
         let (in_vain, tried) = *self.last_alone.lock();
         // It is not enough that no query reads now, since another one could begin before the checkpoint does.
         let mut is_alone = was_held && running.reading() == 0;
         if !is_alone {
-            if tried.elapsed() < after {
+            if tried.elapsed() < after && !is_wanted {
                 return held;
             }
             held = held.or_else(|| self.pause_queries());
-            let end = (in_vain >= PATIENT_TRIES).then_some(EndReason::Closing);
+            let end = (in_vain >= PATIENT_TRIES && !is_wanted).then_some(EndReason::Closing);
             is_alone = held.is_some() && outlast_readers(running, URGENT_WAIT, end);
         }
         *self.last_alone.lock() = (if is_alone { 0 } else { in_vain.saturating_add(1) }, Instant::now());

@@ -5,6 +5,7 @@
 //! that the previous checkpoint needs, under the same checksum. If the process is killed or the power fails during such
 //! a write, DuckDB cannot open the file any more. So these blocks are copied first, as in InnoDB's doublewrite buffer.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek};
 use std::os::unix::fs::FileExt;
@@ -14,7 +15,7 @@ use duckdb::Connection;
 use parking_lot::Mutex;
 use raftduck_duckdb::Fault;
 use rustix::fs::{FlockOperation, fcntl_lock};
-use xxhash_rust::xxh3::Xxh3Default;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
 
 /// The file begins with its main header and two database headers, of which each checkpoint writes one. The blocks
 /// follow (`storage_info.hpp`).
@@ -38,6 +39,8 @@ pub(crate) struct Doublewrite {
     copy: File,
     /// The file's headers at the time of the last copy.
     copied: Mutex<Option<Box<Headers>>>,
+    /// The number and the hash of each block in the copy, as far as that is known to be on the disk.
+    slots: Mutex<Vec<(u64, u128)>>,
 }
 
 fn copy_path(file: &Path) -> PathBuf {
@@ -50,7 +53,7 @@ impl Doublewrite {
         let open = || -> io::Result<Self> {
             let copy = File::options().create(true).truncate(false).write(true).open(copy_path(file))?;
             File::open(file.parent().unwrap_or(Path::new(".")))?.sync_all()?;
-            Ok(Self { file: File::open(file)?, copy, copied: Mutex::default() })
+            Ok(Self { file: File::open(file)?, copy, copied: Mutex::default(), slots: Mutex::default() })
         };
         open().map_err(copy_failed)
     }
@@ -71,28 +74,42 @@ impl Doublewrite {
         Ok(())
     }
 
+    /// A large file has many such blocks, of which a checkpoint changes few. The others are in the copy already.
     fn write(&self, headers: &Headers, blocks: &[u64]) -> io::Result<()> {
+        let (before, mut slots) = (std::mem::take(&mut *self.slots.lock()), Vec::new());
         let (mut at, mut hash) = (0, Xxh3Default::new());
-        let mut put = |bytes: &[u8]| {
+        let mut put = |bytes: &[u8], is_there: bool| {
             hash.update(bytes);
-            self.copy.write_all_at(bytes, at)?;
+            if !is_there {
+                self.copy.write_all_at(bytes, at)?;
+            }
             at += bytes.len() as u64;
             io::Result::Ok(hash.digest())
         };
-        put(&MAGIC)?;
-        put(&(blocks.len() as u64).to_le_bytes())?;
-        let mut digest = put(headers)?;
+        put(&MAGIC, false)?;
+        put(&(blocks.len() as u64).to_le_bytes(), false)?;
+        let mut digest = put(headers, false)?;
         let mut block = vec![0; NUMBER_BYTES + BLOCK_BYTES];
-        for number in blocks {
+        for (place, number) in in_their_places(blocks, &before).into_iter().enumerate() {
             let (name, bytes) = block.split_at_mut(NUMBER_BYTES);
             name.copy_from_slice(&number.to_le_bytes());
-            self.file.read_exact_at(bytes, block_offset(*number))?;
-            digest = put(&block)?;
+            self.file.read_exact_at(bytes, block_offset(number))?;
+            slots.push((number, xxh3_128(bytes)));
+            digest = put(&block, before.get(place) == slots.last())?;
         }
         // Older bytes after this stay. They reserve space for a longer copy when the disk is full.
-        put(&digest.to_le_bytes())?;
-        self.copy.sync_data()
+        put(&digest.to_le_bytes(), false)?;
+        self.copy.sync_data()?;
+        *self.slots.lock() = slots;
+        Ok(())
     }
+}
+
+/// The blocks in an order in which those of the last copy stay where they were.
+fn in_their_places(blocks: &[u64], before: &[(u64, u128)]) -> Vec<u64> {
+    let mut left = BTreeSet::from_iter(blocks.iter().copied());
+    let kept = Vec::from_iter((0..blocks.len()).map(|place| left.take(&before.get(place)?.0)));
+    kept.into_iter().filter_map(|number| number.or_else(|| left.pop_first())).collect()
 }
 
 fn block_offset(block: u64) -> u64 {

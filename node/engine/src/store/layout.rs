@@ -31,3 +31,6 @@ impl FromStr for Compaction {
 
 /// The tables to compact, each with its [`raftduck_model::Table::sort_key`].
 pub type SortKeys = BTreeMap<TableId, Vec<ColumnId>>;
+
+/// All tables of the catalog, each with its [`raftduck_model::Table::indexed_keys`].
+pub type IndexKeys = BTreeMap<TableId, Vec<Vec<ColumnId>>>;

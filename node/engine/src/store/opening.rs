@@ -18,6 +18,7 @@ use crate::apply::keys::KeyIndex;
 use crate::apply::schema_change;
 use crate::query::view;
 use crate::relation::Relation;
+use crate::spans::{self, SpansByTable};
 use crate::store::attachment::Attachment;
 use crate::store::doublewrite::{self, Doublewrite};
 use crate::store::options::StoreOptions;
@@ -117,6 +118,7 @@ pub(crate) struct LoadedState {
     /// Partitions whose rows contradict their applied index, each with an explanation.
     pub unsound: BTreeMap<PartitionId, String>,
     pub aliases: Aliases,
+    pub spans: SpansByTable,
     pub attachment: Attachment,
     pub doublewrite: Doublewrite,
 }
@@ -197,8 +199,9 @@ fn read_file(file: &Path, options: &StoreOptions) -> Result<OpenedFile, Fault> {
         let keys = keys.remove(&part).unwrap_or_else(|| KeyIndex::new(options.keys_per_partition));
         (part, Partition::new(applied, keys, values.remove(&part).unwrap_or_default()))
     });
-    let learned = Arc::clone(&catalog.learned);
-    let found = LoadedState { learned, partitions: partitions.collect(), unsound, aliases, attachment, doublewrite };
+    let (learned, spans) = (Arc::clone(&catalog.learned), spans::read(&connection)?);
+    let found =
+        LoadedState { learned, partitions: partitions.collect(), unsound, aliases, spans, attachment, doublewrite };
     Ok(OpenedFile { connection, catalog, stale_values, found })
 }
 

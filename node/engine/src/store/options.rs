@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftduck_duckdb::{resources, system_memory};
-use raftduck_model::limits;
+use raftduck_model::lookup::Lookup;
 use raftduck_model::meta::LEVEL;
+use raftduck_model::{Table, limits};
 
 use crate::store::layout::Compaction;
 
@@ -77,6 +78,8 @@ pub struct StoreOptions {
     /// Returns how many more bytes this process can take now, or `None` if that is unknown. While queries run, the
     /// process allocates no more than that: otherwise, one query could end it.
     pub available_memory: fn() -> Option<u64>,
+    /// Reads a query's syntax tree, with its tables and those that come with it. Without this, queries use no index.
+    pub find_lookups: fn(&str, &[Table], &[&Table]) -> Vec<Lookup>,
     pub on_halt: HaltHook,
 }
 
@@ -111,6 +114,7 @@ impl StoreOptions {
             keys_per_partition: limits::KEYS_PER_PARTITION,
             level: LEVEL,
             available_memory: system_memory::available_bytes,
+            find_lookups: |_, _, _| Vec::new(),
             on_halt,
         }
     }

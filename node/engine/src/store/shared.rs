@@ -1,6 +1,7 @@
 //! The state that all threads of a store share, the order of its locks, and how the store halts.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -17,18 +18,20 @@ use crate::apply::failed_entries::FailedEntries;
 use crate::apply::waiters::Waiters;
 use crate::apply::write;
 use crate::error::StoreHalted;
+use crate::index::Indexes;
 use crate::snapshot::incoming::Incoming;
+use crate::spans::{self, HiddenSpans};
 use crate::store::attachment::Attachment;
 use crate::store::checkpoints::Checkpoints;
 use crate::store::damage::Damage;
 use crate::store::doublewrite::Doublewrite;
 use crate::store::layout::SortKeys;
+use crate::store::merges::MergeBacklog;
 use crate::store::opening::{FILE, LoadedState};
 use crate::store::options::StoreOptions;
 use crate::store::run_layout::RunLayout;
 use crate::store::state::Partitions;
 use crate::store::stats::EngineStats;
-use crate::store::vacuum::VacuumBacklog;
 use crate::trial::TableValidator;
 use crate::write_buffer::WriteBuffer;
 
@@ -72,20 +75,29 @@ pub(crate) struct Shared {
     /// The partition and table whose rows have tombstones. These rows count as deleted, but are still in the file. See
     /// [`crate::apply::sweep`].
     pub tombstones: Mutex<Option<(PartitionId, TableId)>>,
+    pub spans: HiddenSpans,
     pub aliases: Mutex<Aliases>,
     /// The streamed snapshots that may still be installed. Only the apply thread changes this.
     pub incoming: Mutex<BTreeMap<PartitionId, Arc<Incoming>>>,
-    pub vacuum: VacuumBacklog,
+    pub merges: MergeBacklog,
     pub buffer: WriteBuffer,
+    pub indexes: Indexes,
     pub sort_keys: Mutex<Arc<SortKeys>>,
     halted: OnceLock<String>,
 }
 
 impl Shared {
     /// The shared state of a store in `folder` that was just opened.
-    pub(crate) fn new(folder: &Path, options: StoreOptions, running: Arc<RunningQueries>, found: LoadedState) -> Self {
-        Self {
-            partitions: Partitions::new(found.partitions, options.keys_per_partition),
+    pub(crate) fn new(
+        folder: &Path,
+        options: StoreOptions,
+        running: Arc<RunningQueries>,
+        found: LoadedState,
+    ) -> io::Result<Self> {
+        let partitions = Partitions::new(found.partitions, options.keys_per_partition);
+        Ok(Self {
+            indexes: Indexes::open(folder, &partitions.indexes())?,
+            partitions,
             schemas: found.learned,
             attachment: found.attachment,
             doublewrite: found.doublewrite,
@@ -102,14 +114,15 @@ impl Shared {
             uncheckpointed: AtomicU64::new(0),
             shortage: Mutex::default(),
             tombstones: Mutex::default(),
+            spans: HiddenSpans(Mutex::new(found.spans)),
             aliases: Mutex::new(found.aliases),
             incoming: Mutex::default(),
-            vacuum: VacuumBacklog::default(),
+            merges: MergeBacklog::default(),
             buffer: WriteBuffer::default(),
             sort_keys: Mutex::default(),
             halted: OnceLock::new(),
             options,
-        }
+        })
     }
 
     /// Does the work in one transaction, which commits all of it or nothing. Hold the returned guard of `commits` until
@@ -120,6 +133,17 @@ impl Shared {
         work: impl FnOnce() -> Result<T, Fault>,
     ) -> Result<(T, RwLockWriteGuard<'_, ()>), Fault> {
         write::commit_with(connection, || self.commits.write(), work)
+    }
+
+    /// Like [`Self::commit`], for work that may change the table of hidden spans.
+    pub(crate) fn commit_spans<T>(
+        &self,
+        connection: &Connection,
+        work: impl FnOnce() -> Result<T, Fault>,
+    ) -> Result<(T, RwLockWriteGuard<'_, ()>), Fault> {
+        let ((done, spans), committed) = self.commit(connection, || Ok((work()?, spans::read(connection)?)))?;
+        *self.spans.0.lock() = spans;
+        Ok((done, committed))
     }
 
     pub(crate) fn aliases(&self) -> Aliases {

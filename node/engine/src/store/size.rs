@@ -10,7 +10,9 @@ use raftduck_duckdb::QueryError;
 use raftduck_model::{ColumnId, LogIndex, PartitionId, TableId};
 
 use crate::query::spec::QuerySpec;
+use crate::scan::Scan;
 use crate::store::Store;
+use crate::table_rows::TableRows;
 
 /// This reads no rows, but it waits for its turn like any query.
 const LONGEST: Duration = Duration::from_secs(5);
@@ -53,7 +55,7 @@ impl Store {
         let is_checkpointed = changes.iter().all(|(partition, changed)| {
             self.partition(*partition).checkpointed().map_or(0, |last| last.index) >= changed.0
         });
-        let size = self.measure(&format!("store.main.{}", table.physical_name())).await?;
+        let size = self.measure(&shared.table_rows(table, Vec::from_iter(changes.keys().copied()))).await?;
         if is_checkpointed {
             let mut known = known.lock();
             known.retain(|table, _| shared.schemas.stored_version(*table).is_some());
@@ -62,10 +64,12 @@ impl Store {
         Ok(size)
     }
 
-    async fn measure(&self, table: &str) -> Result<TableSize, QueryError> {
-        let bytes = self.one_row(size_query(table, SAMPLED_SEGMENTS)).await?.and_then(|row| first_number(&row, 0));
+    async fn measure(&self, rows: &TableRows) -> Result<TableSize, QueryError> {
+        let (table, live) = (&rows.file(), &Scan::of(rows.file()).filter_all(rows.not_hidden()));
+        let bytes =
+            self.one_row(size_query(table, live, SAMPLED_SEGMENTS)).await?.and_then(|row| first_number(&row, 0));
         let size = TableSize { bytes: bytes.unwrap_or_default(), ..TableSize::default() };
-        let counts = match self.one_row(counts_query(table)).await {
+        let counts = match self.one_row(counts_query(table, live)).await {
             Ok(Some(counts)) => counts,
             // The bytes are of use without the counts.
             Ok(None) | Err(QueryError::Statement(_)) => return Ok(size),
@@ -91,10 +95,10 @@ fn first_number(batch: &RecordBatch, column: usize) -> Option<u64> {
 }
 
 /// A query for one row with the number of a table's rows, and that of each column's distinct values under its name.
-fn counts_query(table: &str) -> String {
+fn counts_query(table: &str, live: &Scan) -> String {
     // The scan skips all rows. If DuckDB saw that when it plans, it would drop the statistics too.
     format!(
-        "SELECT (SELECT count(*) FROM {table}) AS row_count,
+        "SELECT (SELECT count(*) FROM {live}) AS row_count,
                 TRY_CAST(variant_extract(stats(COLUMNS('^c[0-9]+$')), 'approx_unique') AS BIGINT)
          FROM (SELECT 1) LEFT JOIN (FROM {table} WHERE rowid < (SELECT 0)) ON true"
     )
@@ -102,7 +106,7 @@ fn counts_query(table: &str) -> String {
 
 /// A query for the bytes of a table in the database `store`. If the table has more than about `segments` segments, the
 /// size of these is scaled up by their share of its cells.
-fn size_query(table: &str, segments: u32) -> String {
+fn size_query(table: &str, live: &Scan, segments: u32) -> String {
     // Long values are in additional blocks. Columns of every type have the segments `[column, 0]`, which say for each
     // row whether it is NULL.
     format!(
@@ -114,7 +118,7 @@ fn size_query(table: &str, segments: u32) -> String {
                           FROM (FROM pragma_storage_info('{table}') LIMIT (SELECT most FROM shape)))
          SELECT CAST(coalesce(list_unique(flatten(ids)), 0)
                      * (SELECT any_value(block_size) FROM pragma_database_size() WHERE database_name = 'store')
-                     * if(segments < most OR cells IS NULL, 1, (SELECT count(*) FROM {table}) * width / cells)
+                     * if(segments < most OR cells IS NULL, 1, (SELECT count(*) FROM {live}) * width / cells)
                      AS BIGINT)
          FROM shape, sampled"
     )
@@ -141,7 +145,8 @@ mod tests {
             let fill =
                 format!("ATTACH '{}' AS store; CREATE TABLE store.t AS {rows}; CHECKPOINT store", file.display());
             connection.execute_batch(&fill).unwrap();
-            let bytes: u64 = connection.query_row(&size_query("store.t", 50), [], |row| row.get(0)).unwrap();
+            let bytes: u64 =
+                connection.query_row(&size_query("store.t", &Scan::of("store.t"), 50), [], |row| row.get(0)).unwrap();
             let all = std::fs::metadata(&file).unwrap().len();
             assert!((all * 2 / 3..all * 3 / 2).contains(&bytes), "{bytes} of {all}: {rows}");
         }

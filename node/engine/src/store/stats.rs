@@ -19,6 +19,8 @@ pub struct EngineStats {
     /// Rows that compaction has moved, and rows that await it or are in the write buffer.
     pub compacted_rows: u64,
     pub pending_compaction_rows: u64,
+    /// The pairs of an index and a partition whose filters are being built.
+    pub pending_index_partitions: u64,
     pub running_queries: u64,
     pub file_bytes: u64,
 }

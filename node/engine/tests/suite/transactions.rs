@@ -3,7 +3,7 @@
 mod batching;
 mod keys;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,7 @@ use raftduck_engine::{ApplyOutcome, Compaction, Copied, PartOutcome, PinSpec, Qu
 use raftduck_model::catalog::TableChange;
 use raftduck_model::kv::{Changes, KeyValues, KeyView};
 use raftduck_model::ledger::{LedgerCommand, LedgerOp, PartWrite, TxnId, Writer};
+use raftduck_model::lookup::{Lookup, Values};
 use raftduck_model::meta::LEVEL;
 use raftduck_model::table::{ColumnChange, Conversion};
 use raftduck_model::{
@@ -22,7 +23,7 @@ use raftduck_model::{
     Rewrite, RowIds, Stamp, Table,
 };
 use raftduck_rows::arrow_schema;
-use raftduck_txn::{Ledger, Verdict, Visibility};
+use raftduck_txn::{Ledger, Unsettled, Verdict, Visibility};
 use tempfile::TempDir;
 
 use crate::memory::widest;
@@ -45,11 +46,23 @@ struct Replica {
 }
 
 fn open_eager(folder: &Path) -> Store {
-    let options =
-        StoreOptions { compaction: Compaction::Eager, checkpoint_age: Duration::from_secs(3_600), ..options(folder) };
+    let options = StoreOptions {
+        compaction: Compaction::Eager,
+        checkpoint_age: Duration::from_secs(3_600),
+        find_lookups,
+        ..options(folder)
+    };
     let store = Store::open(&folder.join("rows"), options).unwrap();
     store.set_sort_keys([(events().id, vec![ColumnId(1)])].into());
+    store.set_indexes([(events().id, vec![vec![ColumnId(0)]])].into());
     store
+}
+
+/// Stands in for the planner: a query names its keys in an alias.
+fn find_lookups(tree: &str, _: &[Table], _: &[&Table]) -> Vec<Lookup> {
+    let keys = tree.split("keys:").nth(1).and_then(|rest| rest.split('"').next());
+    let values = keys.map(|keys| Values::Listed(keys.split(',').map(str::to_owned).collect()));
+    Vec::from_iter(values.map(|values| Lookup { table: events().name, column: "k".into(), values }))
 }
 
 fn writer(number: u64) -> Writer {
@@ -152,6 +165,14 @@ impl Replica {
         text_of(&self.store, QuerySpec { visibility: self.visibility(stamp, own), ..spec(sql, &[table]) }).await
     }
 
+    /// The rows in the table and in its past table, once the store has dropped those that have expired.
+    async fn stored(&self) -> (i64, i64) {
+        while self.count("spans WHERE del = 0").await > 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        (self.count("t1 WHERE _part = 1").await, self.count("p1").await)
+    }
+
     async fn count(&self, relation: &str) -> i64 {
         number(&self.store, &format!("SELECT count(*) FROM store.main.{relation}"), &[]).await
     }
@@ -162,6 +183,12 @@ impl Replica {
         std::fs::create_dir(folder.path().join("rows")).unwrap();
         let [from, to] = [&self.folder, &folder].map(|folder| folder.path().join("rows/store.duckdb"));
         std::fs::copy(from, to).unwrap();
+        let [from, to] = [&self.folder, &folder].map(|folder| folder.path().join("rows/indexes"));
+        std::fs::create_dir(&to).unwrap();
+        for file in std::fs::read_dir(from).unwrap().flatten() {
+            // The store may be removing it.
+            let _ = std::fs::copy(file.path(), to.join(file.file_name()));
+        }
         (self.store, self.folder) = (open_eager(folder.path()), folder);
         apply_all(&self.store, 1, 1, self.log.clone()).await;
     }
@@ -235,7 +262,10 @@ async fn a_write_is_blocked_by_the_rows_and_keys_of_an_open_transaction() {
     assert_eq!(replica.delete(other, RowIds::of_spans(vec![span])).await, written(0));
     replica.commit(writer(2)).await;
     assert!(matches!(replica.delete(None, RowIds::new(vec![(2, 0)])).await, ApplyOutcome::Rejected { .. }));
-    assert_eq!((replica.count("t1").await, replica.count("p1").await), (0, 3));
+    assert_eq!(replica.stored().await, (3, 0), "they are only hidden");
+    assert_eq!(replica.upsert(None, &rows(0, 1), OnConflict::Fail).await, written(1));
+    replica.expire(replica.stamp()).await;
+    assert_eq!(replica.stored().await, (1, 0));
 }
 
 #[tokio::test]
@@ -352,6 +382,9 @@ enum Step {
         first: i64,
         count: i64,
     },
+    /// Deletes the rows of settled writes: from this percentile of them, so many percent.
+    DeleteSpan(usize, usize),
+    Vacuum,
     Savepoint,
     RollBackToSavepoint,
     Commit,
@@ -376,11 +409,13 @@ fn step() -> impl Strategy<Value = Step> {
         6 => (0..60_i64, 1..9_i64, prop::bool::weighted(0.15))
             .prop_map(|(first, count, is_long)| Step::Upsert { first, count, is_long }),
         4 => (0..60_i64, 1..9_i64).prop_map(|(first, count)| Step::Delete { first, count }),
+        4 => (0..2_usize, 0..100_usize, 0..60_usize).prop_map(|(is_later, first, count)| Step::DeleteSpan(is_later * first, count)),
+        1 => Just(Step::Vacuum),
         2 => Just(Step::Savepoint),
         2 => Just(Step::RollBackToSavepoint),
         2 => Just(Step::Commit),
         2 => Just(Step::RollBack),
-        1 => Just(Step::Expire),
+        2 => Just(Step::Expire),
         2 => Just(Step::Alter),
         1 => any::<bool>().prop_map(|to_new_store| Step::Copy { to_new_store }),
         1 => (0..12_usize, 3..9_usize, prop::bool::weighted(0.3))
@@ -452,6 +487,23 @@ impl Model {
                 let outcome = replica.delete(own, RowIds::new(gone)).await;
                 self.note(client, writes, outcome);
             }
+            (Step::DeleteSpan(first, count), _) => {
+                let settled = Unsettled { stamp: replica.stamp(), intents: replica.ledger(|ledger| ledger.intents()) };
+                let until = if replica.stamp() < Stamp::FIRST { number } else { settled.settled(events().id) };
+                let sql = format!("SELECT _idx, k FROM events WHERE _idx <= {until} ORDER BY _idx");
+                let found = replica.select(&sql, replica.stamp(), own).await;
+                let found = found.iter().map(|row| row.split_once('|').unwrap());
+                let found =
+                    Vec::from_iter(found.map(|(index, key)| (index.parse::<u64>().unwrap(), key.parse().unwrap())));
+                let at = |percent: usize| found.get(found.len() * percent / 100).map_or(until, |(index, _)| *index);
+                let (first, last) = (if first == 0 { 0 } else { at(first) }, at(first + count));
+                let inside = found.iter().filter(|(index, _)| (first..=last).contains(index));
+                let writes = Writes::from_iter(inside.map(|(_, key)| (*key, None)));
+                let span = EntrySpan { first, last, rows: writes.len() as u32 };
+                let outcome = replica.delete(own, RowIds::of_spans(vec![span])).await;
+                self.note(client, writes, outcome);
+            }
+            (Step::Vacuum, _) => replica.store.vacuum().await.unwrap(),
             (Step::Savepoint, Some(open)) => open.savepoint = (replica.stamp(), open.writes.clone()),
             (Step::RollBackToSavepoint, Some(open)) => {
                 (open.writer.epoch, open.writes) = (open.writer.epoch + 1, open.savepoint.1.clone());
@@ -499,6 +551,13 @@ impl Model {
         let sql = format!("SELECT k, v[:4], {added} FROM events ORDER BY k");
         let expected: Vec<_> = rows.iter().map(|(key, value)| format!("{key}|{value:04}|7")).collect();
         assert_eq!(self.replica.select(&sql, stamp, own).await, expected, "at {stamp} for {own:?}");
+        let keys = BTreeSet::from_iter(
+            [7, 55].into_iter().chain(rows.keys().copied().step_by(17)).chain(rows.keys().copied().last()),
+        );
+        let list = Vec::from_iter(keys.iter().map(i64::to_string)).join(",");
+        let sql = format!("SELECT k AS \"keys:{list}\" FROM events WHERE k IN ({list}) ORDER BY k");
+        let expected = Vec::from_iter(keys.iter().filter(|key| rows.contains_key(key)).map(i64::to_string));
+        assert_eq!(self.replica.select(&sql, stamp, own).await, expected, "by the index, at {stamp} for {own:?}");
     }
 
     async fn check(&self) {
@@ -539,12 +598,12 @@ async fn check_steps(steps: Vec<(u8, Step)>) {
         number(&replica.store, "SELECT count(*) FROM events", &[replica.table.clone()]).await,
         committed.len() as i64
     );
-    assert_eq!(replica.count("p1").await, 0);
+    assert_eq!(replica.stored().await, (committed.len() as i64, 0));
 }
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 2,
+        cases: std::env::var("PROPTEST_CASES").map_or(2, |cases| cases.parse().unwrap()),
         max_shrink_iters: 16,
         rng_seed: RngSeed::Fixed(9),
         ..ProptestConfig::default()

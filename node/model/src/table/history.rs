@@ -132,6 +132,11 @@ impl Table {
         !self.revisions_since(version).is_empty()
     }
 
+    /// The last version that has changed or dropped a column, or 0.
+    pub fn last_revised(&self) -> SchemaVersion {
+        self.history.revisions.last().map_or(SchemaVersion(0), |revision| revision.version)
+    }
+
     /// The default that the column at `position` was added with, which the rows before it have.
     pub fn initial_default(&self, position: usize) -> Option<&str> {
         let mut earlier = self.history.revisions.iter().map(|revision| &revision.before);

@@ -12,7 +12,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("INSTALL LOAD", "extensions are chosen when Raftduck is built"),
     ("CALL", "query tables with SELECT"),
     ("CHECKPOINT FORCE", "the workers do it"),
-    ("REINDEX", "there are no indexes"),
+    ("REINDEX", "workers keep indexes up to date by themselves"),
     ("PREPARE EXECUTE DEALLOCATE", "send params with the statement"),
     ("SHOW", "use SHOW TABLES, or DESCRIBE for one table"),
 ];

@@ -6,7 +6,7 @@ use raftduck_model::ColumnType;
 use raftduck_model::calendar::CivilDate;
 use raftduck_model::hash::{KeyValue, key_hash};
 use raftduck_model::meta::Meta;
-use raftduck_model::table::{Column, Table};
+use raftduck_model::table::Table;
 
 use super::inline::inline;
 use super::join::semi_joins;
@@ -58,27 +58,30 @@ pub fn keys(tree: &Tree, catalog: &Meta) -> Option<BTreeSet<u64>> {
 /// The keys of the rows that the statement can need from a table, according to its conditions on that table.
 fn keys_of_table(tree: &Tree, table: &Table) -> Option<BTreeSet<u64>> {
     let (key, source) = (table.key_column()?, TableQuery::find(tree, table)?);
-    keys_of_all(&source, key, &source.conditions)
+    let is_key = |value: &Expr| source.column(value) == Some(&key.name);
+    Some(values_of_all(&is_key, &key.kind, &source.conditions)?.into_iter().map(key_hash).collect())
 }
 
-/// The keys with which all conditions can be true. None if they can be true with any key.
-fn keys_of_all(source: &TableQuery<'_>, key: &Column, conditions: &[&Expr]) -> Option<BTreeSet<u64>> {
-    let found = conditions.iter().filter_map(|condition| keys_of_condition(source, key, condition));
-    found.chain(keys_in_range(source, key, conditions)).min_by_key(BTreeSet::len)
+/// Whether an expression is the column whose values are sought.
+type IsKey<'a> = &'a dyn Fn(&Expr) -> bool;
+type Keys<'a> = BTreeSet<KeyValue<'a>>;
+
+/// The values of a column with which all conditions can be true. None if they can be true with any.
+pub(super) fn values_of_all<'a>(is_key: IsKey<'_>, kind: &ColumnType, conditions: &[&'a Expr]) -> Option<Keys<'a>> {
+    let found = conditions.iter().filter_map(|condition| keys_of_condition(is_key, kind, condition));
+    found.chain(keys_in_range(is_key, kind, conditions)).min_by_key(BTreeSet::len)
 }
 
 /// The integers between the bounds that the conditions set for the key, if they are few.
-fn keys_in_range(source: &TableQuery<'_>, key: &Column, conditions: &[&Expr]) -> Option<BTreeSet<u64>> {
-    let bounds = conditions.iter().filter_map(|condition| bounds_of(source, key, condition));
+fn keys_in_range<'a>(is_key: IsKey<'_>, kind: &ColumnType, conditions: &[&Expr]) -> Option<Keys<'a>> {
+    let bounds = conditions.iter().filter_map(|condition| bounds_of(is_key, kind, condition));
     let (first, last) = bounds.reduce(|(first, last), (from, to)| (first.max(from), last.min(to)))?;
-    let keys = (first..=last).map(|number| key_hash(KeyValue::Integer(number)));
-    (last.saturating_sub(first) < MAX_RANGE_KEYS).then(|| keys.collect())
+    (last.saturating_sub(first) < MAX_RANGE_KEYS).then(|| (first..=last).map(KeyValue::Integer).collect())
 }
 
 /// The first and the last integer key with which a comparison can be true.
-fn bounds_of(source: &TableQuery<'_>, key: &Column, condition: &Expr) -> Option<(i128, i128)> {
-    let is_key = |part: &Expr| source.column(part).is_some_and(|name| name == key.name);
-    let number = |part: &Expr| match value(&key.kind, part)? {
+fn bounds_of(is_key: IsKey<'_>, kind: &ColumnType, condition: &Expr) -> Option<(i128, i128)> {
+    let number = |part: &Expr| match value(kind, part)? {
         KeyValue::Integer(number) => Some(number),
         _ => None,
     };
@@ -105,26 +108,25 @@ fn bounds_of(source: &TableQuery<'_>, key: &Column, condition: &Expr) -> Option<
 }
 
 /// The keys with which a condition can be true. None if it can be true with any key.
-fn keys_of_condition(source: &TableQuery<'_>, key: &Column, condition: &Expr) -> Option<BTreeSet<u64>> {
-    let is_key = |value: &Expr| source.column(value).is_some_and(|name| name == key.name);
-    let hash = |constant: &Expr| value(&key.kind, constant).map(key_hash);
+fn keys_of_condition<'a>(is_key: IsKey<'_>, kind: &ColumnType, condition: &'a Expr) -> Option<Keys<'a>> {
+    let key = |constant: &'a Expr| value(kind, constant);
     match &condition.kind {
         ExprKind::Comparison(_) => {
             let [left, right] = condition.as_equality()?;
             let constant = if is_key(left) { right } else { Some(left).filter(|_| is_key(right))? };
-            Some(BTreeSet::from([hash(constant)?]))
+            Some(BTreeSet::from([key(constant)?]))
         }
         ExprKind::Operator(list) if list.op == Op::In => {
             let (first, constants) = list.children.split_first()?;
-            is_key(first).then(|| constants.iter().map(hash).collect())?
+            is_key(first).then(|| constants.iter().map(key).collect())?
         }
         ExprKind::Conjunction(any) if any.op == LogicalOp::Or => {
             let each: Vec<_> =
-                any.children.iter().map(|part| keys_of_all(source, key, &[part])).collect::<Option<_>>()?;
+                any.children.iter().map(|part| values_of_all(is_key, kind, &[part])).collect::<Option<_>>()?;
             Some(each.into_iter().flatten().collect())
         }
         ExprKind::Conjunction(all) if all.op == LogicalOp::And => {
-            keys_of_all(source, key, &all.children.iter().collect::<Vec<_>>())
+            values_of_all(is_key, kind, &all.children.iter().collect::<Vec<_>>())
         }
         _ => None,
     }

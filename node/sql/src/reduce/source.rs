@@ -25,6 +25,7 @@ pub(super) struct TableQuery<'a> {
     others: Vec<&'a str>,
     /// Whether the query belongs to an EXISTS, IN or ANY, which ignore duplicate rows.
     pub is_set: bool,
+    tree: &'a Tree,
 }
 
 impl<'a> TableQuery<'a> {
@@ -50,7 +51,12 @@ impl<'a> TableQuery<'a> {
         let (query, mut kept) = found.filter(|_| times == 1)?;
         kept.take_where(query);
         let FilterableTable { relation, conditions, others, .. } = kept;
-        Some(Self { table, query, relation, conditions, others, is_set })
+        Some(Self { table, query, relation, conditions, others, is_set, tree })
+    }
+
+    /// Whether a WITH clause has the name of another table.
+    pub(crate) fn is_hidden(&self, name: &str) -> bool {
+        self.tree.queries().flat_map(Query::with_clauses).any(|clause| clause.name.eq_ignore_ascii_case(name))
     }
 
     /// Whether the query reads only this table, has no GROUP BY, and selects rows only by its WHERE.

@@ -43,6 +43,7 @@ pub(super) fn lasting(script: &str) -> String {
             | Show(_)
             | ShowTransaction(_)
             | Lock(_)
+            | Vacuum
             | KillTransaction(_)
             | Source { .. } => {}
             Ignored { .. } => {}

@@ -19,7 +19,8 @@ use raftduck_wire::proto::store::{
     KeysChanged, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame,
     QueryLogBatch, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest,
     ReadIndexResponse, ReadQueryLogRequest, TableSizeRequest, TableSizeResponse, TellCancelResponse,
-    TransferLeaderRequest, TransferLeaderResponse, WatchKeysRequest, WatchRequest, WatchUpdate,
+    TransferLeaderRequest, TransferLeaderResponse, VacuumRequest, VacuumResponse, WatchKeysRequest, WatchRequest,
+    WatchUpdate,
 };
 use tokio::sync::broadcast;
 use tokio_stream::wrappers::BroadcastStream;
@@ -195,6 +196,11 @@ impl store_server::Store for StoreService {
         let TableSize { bytes, rows, distinct } = size.map_err(|error| Status::unavailable(error.to_string()))?;
         let distinct = distinct.into_iter().map(|(column, count)| (column.0, count)).collect();
         Ok(Response::new(TableSizeResponse { bytes, rows, distinct }))
+    }
+
+    async fn vacuum(&self, _: Request<VacuumRequest>) -> Result<Response<VacuumResponse>, Status> {
+        self.store()?.engine.vacuum().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(VacuumResponse {}))
     }
 
     async fn meta(&self, request: Request<MetaRequest>) -> Result<Response<MetaResponse>, Status> {

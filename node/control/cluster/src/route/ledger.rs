@@ -103,12 +103,13 @@ impl Router {
     pub fn settled(
         &self,
         table: TableId,
+        aligns: bool,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<BTreeMap<PartitionId, u64>, AppendError>> {
         Box::pin(async move {
             let (map, mut closed) = (self.map(), Stamp::default());
-            if map.splits > 0 {
-                // Otherwise an idle partition would hold back the others of its bucket.
+            if aligns || map.splits > 0 {
+                // Otherwise an idle partition would hold back the others, at least those of its bucket.
                 closed = self.newest_commit(deadline).await?;
                 self.call_all_ledgers(Call::Close(closed), Some, deadline).await?;
             }

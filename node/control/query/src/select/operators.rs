@@ -64,6 +64,10 @@ fn text(operator: &Operator, table: Option<&Table>) -> String {
             let read = operator.rows_scanned.filter(|rows| *rows > 0).map(|rows| format!(" ({rows} rows read)"));
             (format!("scan {source}{}", read.unwrap_or_default()), list("Filters", " AND "))
         }
+        "INDEX_FILTER" => {
+            let name = table.map_or("", |table| &table.name);
+            (format!("index on {name} ({})", list("Key", ", ")), format!("skipped {} rows", detail("Skipped")))
+        }
         "FILTER" => (kind, list("Expression", " AND ")),
         "PROJECTION" => (kind, list("Projections", ", ")),
         _ if !detail("Join Type").is_empty() => {

@@ -1,5 +1,6 @@
 //! Turns the clauses for constraints and indexes into those of a table.
 
+use raftduck_model::Feature;
 use raftduck_model::catalog::ObjectKind;
 use raftduck_model::ident::quote;
 use raftduck_model::table::{Constraint, ConstraintKind, ForeignKey, Index, IndexKey};
@@ -24,7 +25,6 @@ pub(crate) fn resolve(
         ClauseKind::Unique => ConstraintKind::Unique,
         ClauseKind::Check(sql) => ConstraintKind::Check(expression(sql)),
         ClauseKind::Index(index) => {
-            notices.add(NO_INDEX);
             let key = |key: &IndexKey| IndexKey { expression: expression(&key.expression), ..key.clone() };
             let keys = index.keys.iter().map(key).collect();
             ConstraintKind::Index(Index {
@@ -56,7 +56,13 @@ pub(crate) fn resolve(
         Some(name) => name.clone(),
         None => default_name(table, &columns, &kind, &constraints::of(table)),
     };
+    let constraint = Constraint { name, columns, kind };
+    let Constraint { name, kind, .. } = &constraint;
     match kind {
+        ConstraintKind::Index(_) if !work.control.view().meta.has(Feature::Indexes) => notices.add(NO_INDEX),
+        ConstraintKind::Index(_) if constraint.indexed_keys(table).is_empty() => notices.add(format!(
+            "index {name:?} speeds up no query: only columns of integers, texts, UUIDs and dates are looked up"
+        )),
         ConstraintKind::ForeignKey(_) if clause.options.contains(&"NOT ENFORCED") => {}
         ConstraintKind::ForeignKey(_) => {
             notices.warn(format!("foreign key {name:?} is recorded as NOT ENFORCED: it checks and changes no rows"));
@@ -66,7 +72,7 @@ pub(crate) fn resolve(
         }
         _ => {}
     }
-    Ok(Constraint { name, columns, kind })
+    Ok(constraint)
 }
 
 fn referenced_columns(target: &Table, named: &[String]) -> Result<Vec<String>, StatementError> {

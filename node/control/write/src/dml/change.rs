@@ -33,6 +33,8 @@ use crate::atomic::{Atomic, Extent};
 
 /// A statement that finds more rows runs its query again, and spools its changes.
 const SMALL_ROWS: u64 = 1 << 15;
+/// How often a DELETE counts spans, if others change their rows meanwhile. Listing the rows takes far longer.
+const SPAN_ATTEMPTS: usize = 4;
 /// So many rows are planned on the statement's thread.
 const INLINE_ROWS: usize = 16;
 
@@ -150,9 +152,15 @@ impl Change<'_> {
         // A span would include the rows that policies hide.
         let deletes_freely = self.search.deletes() && !self.search.permit.is_restricted();
         if self.keeps_progress && deletes_freely && work.asked.snapshot == Snapshot::Newest {
-            // The search below finds what a conflict leaves, and reports an error of the condition.
-            for round in self.search.plan_rounds().await {
-                self.write(round?, Extent::Piece).await?;
+            // The search below finds what conflicts leave, and reports an error of the condition.
+            for _ in 0..SPAN_ATTEMPTS {
+                let mut conflict = None;
+                for round in self.search.plan_rounds().await {
+                    conflict = self.write(round?, Extent::Piece).await?.or(conflict);
+                }
+                if conflict.is_none() {
+                    break;
+                }
             }
         }
         let mut sql = self.search.query(self.not_own(), false).await?;

@@ -26,6 +26,13 @@ impl Progress {
         Ok(found.optional()?.unwrap_or_default())
     }
 
+    /// Takes all partitions that are beyond an `_idx` back to it.
+    pub(super) fn rewind(connection: &Connection, table: TableId, index: u64) -> Result<(), Fault> {
+        let beyond = format!("FROM store.main.compacted WHERE table_id = {} AND idx > {index}", table.0);
+        let rewound = format!("SELECT part, table_id, sort_key, {index}, 0, 0 {beyond}");
+        Ok(connection.execute_batch(&format!("INSERT INTO store.main.compacted {rewound}; DELETE {beyond}"))?)
+    }
+
     pub(super) fn write(
         self,
         connection: &Connection,

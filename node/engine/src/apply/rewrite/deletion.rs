@@ -9,10 +9,12 @@ use raftduck_duckdb::insert::{FUNCTION, with_rows};
 use raftduck_model::{PartitionId, RowIds, Slot, Stamp, TableId};
 
 use super::sort_hint::SortHint;
-use crate::apply::aliases::Aliases;
 use crate::apply::conflicts::RowId;
 use crate::apply::padding::{self, PADDING};
 use crate::past;
+use crate::scan::Scan;
+use crate::store::shared::Shared;
+use crate::table_rows::TableRows;
 
 /// The most ranges of entries that a scan for listed rows is limited to: for each partition, and in all.
 const PARTITION_RANGES: usize = 4;
@@ -23,9 +25,8 @@ pub(super) type ListedRow = (PartitionId, RowId, u64);
 
 /// Rows of one table. Each statement scans it, so those of all partitions are best deleted together.
 pub(super) struct Deletion {
-    table: TableId,
-    parts: Vec<PartitionId>,
-    /// Selects the rows within these partitions.
+    stored: TableRows,
+    /// Selects the rows within their partitions.
     condition: String,
     /// The SQL for the `_idx` of the write that deletes a row.
     deleted_by: String,
@@ -53,26 +54,19 @@ pub(super) struct TableShape {
 impl Deletion {
     /// None if the ids are no spans.
     pub(super) fn of_spans(
-        aliases: &Aliases,
+        shared: &Shared,
         table: TableId,
         part: PartitionId,
         ids: &RowIds,
         deleted_by: u64,
     ) -> Option<Self> {
-        let (condition, deleted_by) = (ids.span_condition()?, deleted_by.to_string());
-        Some(Self {
-            table,
-            parts: aliases.labels(part).collect(),
-            condition,
-            deleted_by,
-            listed: None,
-            rows: ids.rows(),
-            is_spanned: true,
-        })
+        let (condition, deleted_by, stored) =
+            (ids.span_condition()?, deleted_by.to_string(), shared.table_rows(table, [part]));
+        Some(Self { stored, condition, deleted_by, listed: None, rows: ids.rows(), is_spanned: true })
     }
 
     /// The rows are sorted, and each is there once. None without rows.
-    pub(super) fn of_listed(aliases: &Aliases, table: TableId, rows: &[ListedRow]) -> Result<Option<Self>, Fault> {
+    pub(super) fn of_listed(shared: &Shared, table: TableId, rows: &[ListedRow]) -> Result<Option<Self>, Fault> {
         let mut parts: Vec<_> = rows.iter().map(|(part, ..)| *part).collect();
         parts.dedup();
         let (condition, deleted_by, listed) = match rows {
@@ -84,14 +78,14 @@ impl Deletion {
                 let entries = entry_condition(rows.iter().map(|(_, (index, _), _)| *index).collect(), ranges);
                 let mut condition = format!("({entries}) AND _idx = gone.c1 AND _ord = gone.c2");
                 if parts.len() > 1 {
-                    let owner = aliases.owner_sql(&format!("(_part & {}::UINTEGER)", !PADDING));
+                    let owner = shared.aliases().owner_sql(&format!("(_part & {}::UINTEGER)", !PADDING));
                     condition += &format!(" AND {owner} = gone.c0");
                 }
                 (condition, "gone.c3".to_owned(), Some(columns(rows)?))
             }
         };
-        let parts = parts.into_iter().flat_map(|part| aliases.labels(part)).collect();
-        Ok(Some(Self { table, parts, condition, deleted_by, listed, rows: rows.len(), is_spanned: false }))
+        let stored = shared.table_rows(table, parts);
+        Ok(Some(Self { stored, condition, deleted_by, listed, rows: rows.len(), is_spanned: false }))
     }
 
     /// Deletes the rows, and returns how many existed. A wrong hint only costs time.
@@ -119,8 +113,12 @@ impl Deletion {
         let delete = self.delete_sql(Kind::Rows, hint);
         // Spans need no join, so to scan them twice is faster than RETURNING.
         if !self.is_spanned && shape.has_past && !shape.has_padding && past::can_move(self.rows, shape.columns) {
-            let moved = past::moving(self.table, &delete, &self.deleted_by);
-            return self.execute(connection, &format!("{moved} {}", self.source("deleted", Kind::Rows, None)), hint);
+            let (moved, rows) = (past::moving(self.stored.table, &delete, &self.deleted_by), self.joined("deleted"));
+            return self.execute(
+                connection,
+                &format!("{moved} FROM {}", rows.filter(self.filter(Kind::Rows, None))),
+                hint,
+            );
         }
         self.copy_to_past(connection, shape, hint)?;
         self.execute(connection, &delete, hint)
@@ -128,31 +126,33 @@ impl Deletion {
 
     fn delete_sql(&self, kind: Kind, hint: Option<&SortHint>) -> String {
         let using = if self.listed.is_some() { format!("USING {FUNCTION}() AS gone") } else { String::new() };
-        format!("DELETE FROM {} AS t {using} WHERE {}", self.live(), self.filter(kind, hint))
+        format!("DELETE FROM {}", self.live_in(Scan::of(format!("{} AS t {using}", self.stored.file())), kind, hint))
     }
 
     /// Writes a tombstone for each row, and returns how many existed. They are deleted later: see
     /// [`crate::apply::Applier::sweep_tombstones`].
     pub(super) fn write_tombstones(&self, connection: &Connection, shape: TableShape) -> Result<usize, Fault> {
         self.copy_to_past(connection, shape, None)?;
-        let (table, rows) = (self.table.0, self.source(&self.live(), Kind::Rows, None));
-        self.execute(connection, &format!("INSERT INTO store.main.gone SELECT _part, {table}, _idx, _ord {rows}"), None)
+        let (table, rows) = (self.stored.table.0, self.live(Kind::Rows, None));
+        let tombstones = rows.select(format!("_part, {table}, _idx, _ord"));
+        self.execute(connection, &format!("INSERT INTO store.main.gone {tombstones}"), None)
     }
 
     fn copy_to_past(&self, connection: &Connection, shape: TableShape, hint: Option<&SortHint>) -> Result<(), Fault> {
         if shape.has_past {
-            let (past, columns) = (past::name(self.table), past::columns(&self.deleted_by));
-            let rows = self.source(&self.live(), if shape.has_padding { Kind::Both } else { Kind::Rows }, hint);
-            self.execute(connection, &format!("INSERT INTO store.main.{past} SELECT {columns} {rows}"), hint)?;
+            let (past, columns) = (past::name(self.stored.table), past::columns(&self.deleted_by));
+            let rows = self.live(if shape.has_padding { Kind::Both } else { Kind::Rows }, hint);
+            self.execute(connection, &format!("INSERT INTO store.main.{past} {}", rows.select(columns)), hint)?;
         }
         Ok(())
     }
 
     /// The `_idx` of the writes from a stamp on that have deleted some of the rows.
     pub(super) fn earlier_deletions(&self, connection: &Connection, since: Stamp) -> Result<Vec<u64>, Fault> {
-        let rows = self.source(&format!("store.main.{}", past::name(self.table)), Kind::Rows, None);
         let since = since.row_index(Slot::NONE);
-        let sql = format!("SELECT DISTINCT _del {rows} AND _del >= {since}");
+        let Some(deleted) = self.stored.deleted(since) else { return Ok(Vec::new()) };
+        let rows = self.joined(&format!("({})", deleted.select("*"))).filter(self.filter(Kind::Rows, None));
+        let sql = rows.filter(format!("_del >= {since}")).select("DISTINCT _del");
         self.with_listed(|| connection.prepare(&sql)?.query_map([], |row| row.get(0))?.collect())
     }
 
@@ -167,23 +167,28 @@ impl Deletion {
     }
 
     fn aggregate(&self, connection: &Connection, aggregate: &str) -> Result<u64, Fault> {
-        let sql = format!("SELECT {aggregate} {}", self.source(&self.live(), Kind::Rows, None));
+        let sql = self.live(Kind::Rows, None).select(aggregate);
         self.with_listed(|| connection.query_row(&sql, [], |row| row.get(0)))
     }
 
-    fn live(&self) -> String {
-        format!("store.main.{}", self.table.physical_name())
+    fn live(&self, kind: Kind, hint: Option<&SortHint>) -> Scan {
+        self.live_in(self.joined(&self.stored.file()), kind, hint)
     }
 
-    /// The clauses FROM and WHERE.
-    fn source(&self, relation: &str, kind: Kind, hint: Option<&SortHint>) -> String {
+    fn live_in(&self, file: Scan, kind: Kind, hint: Option<&SortHint>) -> Scan {
+        file.filter(self.filter(kind, hint)).filter_all(self.stored.not_hidden())
+    }
+
+    /// A relation as `t`, beside the listed rows.
+    fn joined(&self, relation: &str) -> Scan {
         let gone = if self.listed.is_some() { format!(", {FUNCTION}() AS gone") } else { String::new() };
-        format!("FROM {relation} AS t{gone} WHERE {}", self.filter(kind, hint))
+        Scan::of(format!("{relation} AS t{gone}"))
     }
 
     fn filter(&self, kind: Kind, hint: Option<&SortHint>) -> String {
-        let rows = self.parts.iter().copied().filter(|_| kind != Kind::Padding);
-        let padding = self.parts.iter().copied().filter(|_| kind != Kind::Rows).map(padding::partition_of);
+        let labels = || self.stored.parts.iter().flat_map(|part| self.stored.aliases.labels(*part));
+        let rows = labels().filter(|_| kind != Kind::Padding);
+        let padding = labels().filter(|_| kind != Kind::Rows).map(padding::partition_of);
         let parts: Vec<_> = rows.chain(padding).map(|part| part.to_string()).collect();
         let hint = hint.map_or(String::new(), |hint| format!(" AND {}", hint.condition));
         format!("_part IN ({}) AND {}{hint}", parts.join(", "), self.condition)

@@ -16,14 +16,15 @@ use crate::apply::catalog::PhysicalTable;
 use crate::apply::conflicts::{KeyHolders, Verdict};
 use crate::apply::decode::{Action, EncodedRows};
 use crate::apply::plan::DecodedEntry;
-use crate::apply::{Applier, no_outcome, stored_keys};
+use crate::apply::stored_keys::SoughtKeys;
+use crate::apply::{Applier, no_outcome};
 use crate::past;
 
 /// The rows that new ones replace.
 #[derive(Default)]
 pub(super) struct Replaced {
     /// The keys whose stored rows are deleted, if there are such rows, and the `_idx` of each key's write.
-    pub keys: Option<(RecordBatch, Vec<u64>)>,
+    pub keys: Option<(SoughtKeys, Vec<u64>)>,
     pub rows: Vec<ListedRow>,
 }
 
@@ -41,6 +42,10 @@ impl Applier {
         let columns = columns.collect::<Result<Vec<_>, Fault>>()?;
         let Some(first) = columns.first() else { return Ok(replaced) };
         let all = concat_batches(first.schema_ref(), &columns)?;
+        let parts = columns.iter().zip(&*writes).flat_map(|(keys, write)| repeat_n(write.entry.part, keys.num_rows()));
+        let parts = Vec::from_iter(parts);
+        let sought =
+            self.write(|connection, _, _| SoughtKeys::new(&self.shared, connection, table, all.clone(), &parts))?;
         let keys = columns.iter().map(PrimaryKeys::new).collect::<Result<Vec<_>, _>>()?;
 
         // Rows that are replaced in any case need not be found first. Only conflicts, padding and tombstones need their ids.
@@ -54,14 +59,12 @@ impl Applier {
             && !self.held_by_deleting(table.id, 2 * all.num_rows() as u64)?.1
         {
             let indexes = columns.iter().zip(&*writes).flat_map(|(keys, write)| repeat_n(write.index, keys.num_rows()));
-            replaced.keys = Some((all, indexes.collect()));
+            replaced.keys = Some((sought, indexes.collect()));
         } else {
             let since = writes.iter().filter_map(|write| write.unsettled.since()).min();
-            let since = since.filter(|_| self.catalog.learned.has_past(table.id));
             let (_, (found, deleted)) = self.write_entries(entries, None, |connection, _, _| {
-                let deleted =
-                    since.map(|since| stored_keys::find_deleted(connection, table, &all, since)).transpose()?;
-                Ok((stored_keys::find(connection, table, &all)?, deleted.unwrap_or_default()))
+                let deleted = since.map(|since| sought.find_deleted(connection, since)).transpose()?;
+                Ok((sought.find(connection)?, deleted.unwrap_or_default()))
             })?;
             let keys =
                 writes.iter().zip(&keys).flat_map(|(write, keys)| keys.iter().map(|key| (write.entry.part, key)));
@@ -104,8 +107,7 @@ impl Applier {
         is_alone: bool,
     ) -> Result<(), Fault> {
         let listed: Vec<ListedRow> = gone.iter().map(|row| (entry.part, row, 0)).collect();
-        let Some(deletion) =
-            Deletion::of_listed(&self.shared.aliases(), table, &listed)?.filter(|_| entry.ledger.is_some())
+        let Some(deletion) = Deletion::of_listed(&self.shared, table, &listed)?.filter(|_| entry.ledger.is_some())
         else {
             return Ok(());
         };

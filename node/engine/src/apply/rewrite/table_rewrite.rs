@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use arrow::array::RecordBatch;
 use duckdb::Connection;
 use raftduck_duckdb::Fault;
 use raftduck_model::{LogIndex, PartitionId, Table, TableId};
@@ -12,7 +11,8 @@ use super::deletion::{Deletion, TableShape};
 use super::sort_hint::SortHint;
 use super::{OVERTAKEN, SPAN_DISCOUNT, stored_columns};
 use crate::apply::catalog::Catalog;
-use crate::apply::stored_keys;
+use crate::apply::stored_keys::SoughtKeys;
+use crate::spans::{self, HiddenSpan};
 use crate::store::shared::Shared;
 
 pub(in crate::apply) struct TableRewrite {
@@ -21,8 +21,10 @@ pub(in crate::apply) struct TableRewrite {
     /// The entries that take effect.
     pub(super) entries: Vec<(PartitionId, LogIndex)>,
     /// See [`super::key_check::Replaced::keys`].
-    pub(super) keys: Option<(RecordBatch, Vec<u64>)>,
+    pub(super) keys: Option<(SoughtKeys, Vec<u64>)>,
     pub(super) deletions: Vec<(Deletion, Option<SortHint>)>,
+    /// The deletions that only hide their rows.
+    pub(super) hidden: Vec<(Deletion, Vec<HiddenSpan>)>,
     /// The numbers of rows that are listed, in spans, and found by their keys.
     pub(super) listed: usize,
     pub(super) spanned: usize,
@@ -37,11 +39,15 @@ impl TableRewrite {
         table == self.definition.id && self.entries.iter().any(|(changed, _)| *changed == part)
     }
 
+    pub(in crate::apply) fn hides_rows(&self) -> bool {
+        !self.hidden.is_empty()
+    }
+
     /// Call it before the new rows are inserted.
     pub(in crate::apply) fn delete_by_key(&mut self, connection: &Connection) -> Result<(), Fault> {
         if let Some((keys, writes)) = &self.keys {
             let writes = self.has_past.then_some(writes.as_slice());
-            self.replaced = stored_keys::delete(connection, &self.definition, keys, writes)?;
+            self.replaced = keys.delete(connection, writes)?;
         }
         Ok(())
     }
@@ -57,6 +63,10 @@ impl TableRewrite {
             } else {
                 deletion.delete(connection, shape, hint.as_ref())?
             };
+        }
+        for (deletion, hidden) in &self.hidden {
+            found += deletion.count(connection)? as usize;
+            hidden.iter().try_for_each(|span| spans::insert(connection, self.definition.id, span))?;
         }
         if found == self.listed + self.spanned { Ok(()) } else { Err(Fault::Statement(OVERTAKEN.into())) }
     }
@@ -75,9 +85,10 @@ impl TableRewrite {
         }
     }
 
-    /// Brings the next checkpoint and vacuum closer.
+    /// Brings the next checkpoint and its merges closer.
     pub(in crate::apply) fn count_deleted(&self, shared: &Shared) {
-        shared.checkpoints.note(&shared.options, 0, (self.listed + self.spanned / SPAN_DISCOUNT) as u64);
-        shared.vacuum.add((self.listed + self.replaced) as u64);
+        let moved = if self.hides_rows() { 0 } else { self.spanned / SPAN_DISCOUNT };
+        shared.checkpoints.note(&shared.options, 0, (self.listed + moved) as u64);
+        shared.merges.add((self.listed + self.replaced) as u64);
     }
 }

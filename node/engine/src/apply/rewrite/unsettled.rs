@@ -55,14 +55,9 @@ impl Applier {
         let Some(since) = unsettled.since().filter(|_| self.catalog.learned.has_past(table)) else {
             return Ok(None);
         };
-        let listed = Deletion::of_listed(
-            &self.shared.aliases(),
-            table,
-            &Vec::from_iter(change.gone.iter().map(|row| (part, row, 0))),
-        )?;
-        let Some(deletion) =
-            listed.or_else(|| Deletion::of_spans(&self.shared.aliases(), table, part, &change.gone, 0))
-        else {
+        let listed =
+            Deletion::of_listed(&self.shared, table, &Vec::from_iter(change.gone.iter().map(|row| (part, row, 0))))?;
+        let Some(deletion) = listed.or_else(|| Deletion::of_spans(&self.shared, table, part, &change.gone, 0)) else {
             return Ok(None);
         };
         let writes = self.write(|connection, _, _| deletion.earlier_deletions(connection, since))?;

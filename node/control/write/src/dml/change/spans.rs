@@ -4,16 +4,18 @@
 //! partition's DROP COLUMN first. But rows that are deleted together have mostly arrived together. So stores count the
 //! matching rows in blocks of log entries, and neighbouring blocks in which all rows match become an [`EntrySpan`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 
 use arrow::array::RecordBatch;
 use bytes::BytesMut;
 use raftduck_cluster::route::Part;
 use raftduck_model::ident::quote;
 use raftduck_model::limits::REWRITTEN_ROWS;
-use raftduck_model::{EntrySpan, KeyDigest, PartitionId, RowIds};
+use raftduck_model::{EntrySpan, Feature, KeyDigest, PartitionId, RowIds};
 use raftduck_query::gather::{gather, numbers};
-use raftduck_query::stored_rows::settled_rows;
+use raftduck_query::prepare::spliced::SplicedSql;
+use raftduck_query::stored_rows::settled_index;
 use raftduck_query::{Execution, StatementError};
 use raftduck_rows::arrow_schema;
 
@@ -51,29 +53,105 @@ impl Search<'_> {
 
     async fn find_rounds(&self) -> Result<Rounds, StatementError> {
         // The same number of rows means the same rows only where no open transaction has added any.
-        let settled = settled_rows(self.work, &self.table).await?;
-        let from = format!("FROM {} AS {} WHERE {settled}", quote(&self.exposed.name), quote(&self.head.alias));
-        let select = format!("SELECT _part, min(_idx), max(_idx), count(*), count(*) {from} AND");
+        let settled = settled_index(self.work, &self.table).await?.unwrap_or(u64::MAX);
+        let select = format!("SELECT _part, min(_idx), max(_idx), count(*), count(*) {} AND", self.rows(0, settled));
         let matches = self.blocks(&select, "GROUP BY _part").await?;
-        let rows: u64 = matches.iter().map(|block| block.rows).sum();
-        if rows < MIN_ROWS {
+        if matches.iter().map(|block| block.rows).sum::<u64>() < MIN_ROWS {
             return Ok(Rounds::new());
         }
         let first = matches.iter().map(|block| block.first).min().unwrap_or_default();
         let last = matches.iter().map(|block| block.last).max().unwrap_or_default();
+        if !self.view.meta.has(Feature::HiddenSpans) {
+            return Ok(rounds(&self.mixed_blocks(first, last).await?));
+        }
+        // All partitions begin with the same span, so that one comparison hides it.
+        let (mut start, mut end, mut mixed) = (0, last, Vec::new());
+        if self.head.filter.is_some() {
+            let (before, kept) = tokio::try_join!(self.last_before(first), self.first_kept(first, last))?;
+            (start, end) = (before.map_or(0, |before| before + 1), kept.map_or(last, |kept| kept.saturating_sub(1)));
+            if let Some(kept) = kept {
+                mixed = self.mixed_blocks(kept, last).await?;
+            }
+        }
+        let are_many = mixed.iter().map(|block| block.matching).sum::<u64>() >= MIN_ROWS;
+        let mut rounds = if are_many { rounds(&mixed) } else { Rounds::new() };
+        if first <= end {
+            rounds.push_front(self.common_span(start..=end, &matches, &mixed));
+        }
+        Ok(rounds)
+    }
+
+    /// The entries for a span in which all rows match. `later` has the matches after it. If rows were deleted between the
+    /// two counts, its number is too high, which is a conflict.
+    fn common_span(&self, span: RangeInclusive<u64>, matches: &[Block], later: &[Block]) -> Vec<(PartitionId, RowIds)> {
+        let mut rows = BTreeMap::from_iter(matches.iter().map(|block| (block.partition, block.rows)));
+        for block in later {
+            rows.entry(block.partition).and_modify(|rows| *rows = rows.saturating_sub(block.matching));
+        }
+        let has_floor = *span.start() == 0 && !self.table.is_replicated();
+        for partition in self.view.meta.partitioning().filter(|_| has_floor).iter().flat_map(|map| map.partitions()) {
+            rows.entry(partition).or_default();
+        }
+        let (first, last) = span.into_inner();
+        let entry = |(partition, rows): (PartitionId, u64)| {
+            Some((partition, RowIds::of_spans(vec![EntrySpan { first, last, rows: rows.try_into().ok()? }])))
+        };
+        rows.into_iter().filter_map(entry).collect()
+    }
+
+    /// The clauses FROM and WHERE for the table's rows in a range of `_idx`.
+    fn rows(&self, first: u64, last: u64) -> String {
+        format!(
+            "FROM {} AS {} WHERE _idx BETWEEN {first} AND {last}",
+            quote(&self.exposed.name),
+            quote(&self.head.alias)
+        )
+    }
+
+    /// The highest `_idx` of a row before this one.
+    async fn last_before(&self, index: u64) -> Result<Option<u64>, StatementError> {
+        let mut sql = self.with_clause();
+        sql.push(&format!("SELECT _idx {} ORDER BY _idx DESC LIMIT 1", self.rows(0, index.saturating_sub(1))));
+        Ok(self.numbers(&sql).await?.pop().map(|[index]| index))
+    }
+
+    /// The lowest `_idx` of a row in this range that does not match.
+    async fn first_kept(&self, first: u64, last: u64) -> Result<Option<u64>, StatementError> {
+        let select = format!("SELECT _idx {} AND", self.rows(first, last));
+        let sql = self.around_condition(&select, "IS NOT TRUE ORDER BY _idx LIMIT 1");
+        Ok(self.numbers(&sql).await?.pop().map(|[index]| index))
+    }
+
+    /// All rows in this range.
+    async fn mixed_blocks(&self, first: u64, last: u64) -> Result<Vec<Block>, StatementError> {
         let select = format!(
             "SELECT _part, min(_idx), max(_idx), sum(n)::BIGINT, sum(matching)::BIGINT FROM (
             SELECT *, sum(n) OVER (PARTITION BY _part ORDER BY _idx) // greatest(sum(n) OVER () // {BLOCKS}, 1) AS block
             FROM (SELECT _part, _idx, count(*) AS n, count(CASE WHEN"
         );
         let rest = format!(
-            "THEN true END) AS matching {from} AND _idx BETWEEN {first} AND {last} GROUP BY _part, _idx)) GROUP BY _part, block"
+            "THEN true END) AS matching {} GROUP BY _part, _idx)) GROUP BY _part, block",
+            self.rows(first, last)
         );
-        Ok(rounds(&self.blocks(&select, &rest).await?))
+        self.blocks(&select, &rest).await
     }
 
     /// Runs the query that has the statement's condition between these texts. Returns its blocks in order.
     async fn blocks(&self, before: &str, after: &str) -> Result<Vec<Block>, StatementError> {
+        let block = |[partition, first, last, rows, matching]: [u64; 5]| Block {
+            partition: PartitionId(partition as u32),
+            first,
+            last,
+            rows,
+            matching,
+        };
+        let mut blocks =
+            Vec::from_iter(self.numbers(&self.around_condition(before, after)).await?.into_iter().map(block));
+        blocks.sort_unstable_by_key(|block| (block.partition, block.first));
+        Ok(blocks)
+    }
+
+    fn around_condition(&self, before: &str, after: &str) -> SplicedSql {
         let mut sql = self.with_clause();
         sql.push(before).push(" (");
         match &self.head.filter {
@@ -81,21 +159,17 @@ impl Search<'_> {
             None => sql.push("true"),
         };
         sql.push("\n) ").push(after);
-        let asked = self.request_for(&sql, Some(4 * BLOCKS));
+        sql
+    }
+
+    async fn numbers<const N: usize>(&self, sql: &SplicedSql) -> Result<Vec<[u64; N]>, StatementError> {
+        let asked = self.request_for(sql, Some(4 * BLOCKS));
         let (batches, more) = gather(Execution { asked: &asked, ..self.work }, || self.view_now(), &sql.text).await?;
-        let mut blocks = Vec::new();
         // If a block is missing, no two are known to be neighbours.
-        for batch in batches.iter().filter(|_| !more) {
-            blocks.extend(numbers(batch)?.into_iter().map(|[partition, first, last, rows, matching]| Block {
-                partition: PartitionId(partition as u32),
-                first,
-                last,
-                rows,
-                matching,
-            }));
+        if more {
+            return Err(StatementError::Internal("there are too many blocks".to_owned()));
         }
-        blocks.sort_unstable_by_key(|block| (block.partition, block.first));
-        Ok(blocks)
+        Ok(batches.iter().map(numbers).collect::<Result<Vec<_>, _>>()?.concat())
     }
 }
 

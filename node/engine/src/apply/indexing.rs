@@ -1,0 +1,192 @@
+//! Builds the segments of indexes, one in each step.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use duckdb::Connection;
+use raftduck_duckdb::Fault;
+use raftduck_model::{Feature, PartitionId, TableId};
+
+use super::Applier;
+use super::background::Pause;
+use super::schema_change;
+use crate::index::key_set::KeySet;
+use crate::index::{Index, IndexId};
+use crate::scan::Scan;
+use crate::store::layout::{Compaction, IndexKeys};
+
+/// The row groups of a full segment: as many as a run has.
+const SEGMENT_GROUPS: u64 = 4;
+/// All indexes are looked at this often, and those of a table as soon as a partition has got so many rows.
+const ROUND: Duration = Duration::from_secs(10);
+const DUE_ROWS: u64 = 1 << 15;
+/// On a busy store, this takes the so manyth part of the time. Writes with a primary key get faster by it.
+const SHARE: u32 = 4;
+
+#[derive(Default)]
+pub(super) struct Indexer {
+    queue: VecDeque<(Index, PartitionId)>,
+    last_round: Option<Instant>,
+    /// The rows that were written since their partition was last queued.
+    new_rows: BTreeMap<(TableId, PartitionId), u64>,
+    /// The indexes that were wanted then.
+    wanted: Arc<IndexKeys>,
+}
+
+impl Indexer {
+    pub(super) fn note(&mut self, table: TableId, part: PartitionId, rows: u64) {
+        *self.new_rows.entry((table, part)).or_default() += rows;
+    }
+}
+
+impl Applier {
+    pub(super) fn indexing_step(&mut self) -> Result<Pause, Fault> {
+        let (begun, is_eager) = (Instant::now(), self.shared.options.compaction == Compaction::Eager);
+        if !Feature::Indexes.is_at(self.shared.schemas.level()) {
+            self.indexer.new_rows.clear();
+            return Ok(Pause::IDLE);
+        }
+        let worked = match self.indexer.queue.pop_front() {
+            Some((index, part)) => self.extend(&index, part).map(|has_more| {
+                self.indexer.queue.extend(has_more.then_some((index, part)));
+            }),
+            None => {
+                let wanted = Arc::clone(&self.shared.indexes.wanted.lock());
+                let has_changed = std::mem::replace(&mut self.indexer.wanted, wanted) != self.indexer.wanted;
+                self.queue_indexes(
+                    is_eager || has_changed || self.indexer.last_round.is_none_or(|at| at.elapsed() >= ROUND),
+                )
+            }
+        };
+        if let Err(fault) = worked {
+            self.indexer.queue.clear();
+            self.tolerate("building an index", fault)?;
+            return Ok(Pause::after(ROUND, 2));
+        }
+        self.shared.stats.lock().pending_index_partitions = self.indexer.queue.len() as u64;
+        Ok(match self.indexer.queue.is_empty() {
+            true if is_eager => Pause::POLL,
+            true => Pause::IDLE,
+            false => Pause::after(begun.elapsed(), SHARE),
+        })
+    }
+
+    /// For a partition whose rows are removed or replaced.
+    pub(super) fn forget_indexes(&self, part: PartitionId) -> Result<(), Fault> {
+        self.shared.indexes.remove(|_, own| own == part).map_err(file_fault)
+    }
+
+    fn queue_indexes(&mut self, is_round: bool) -> Result<(), Fault> {
+        let due = self.indexer.new_rows.extract_if(.., |_, rows| is_round || *rows >= DUE_ROWS);
+        let due = Vec::from_iter(due.map(|(key, _)| key));
+        if !is_round && due.is_empty() {
+            return Ok(());
+        }
+        let (shared, mut behind) = (&self.shared, Vec::new());
+        let wanted = self.catalog.tables().filter_map(|table| self.catalog.physical(table));
+        let wanted = Vec::from_iter(wanted.flat_map(|physical| shared.indexes.of(&physical.definition)));
+        for (part, state) in shared.partitions.all().into_iter().filter(|(part, _)| self.is_whole(*part)) {
+            for index in wanted.iter().filter(|index| is_round || due.contains(&(index.id.table, part))) {
+                let changed = state.0.changes.lock().of(index.id.table);
+                if shared.indexes.get(index.id, part).complete_at < Some(changed) {
+                    behind.push((index.clone(), part));
+                }
+            }
+        }
+        let needs_sizes = !behind.is_empty() || is_round && !wanted.is_empty();
+        let sizes = needs_sizes.then(|| self.write(|connection, _, _| schema_change::table_sizes(connection)));
+        let sizes = sizes.transpose()?.unwrap_or_default();
+        let rows = |id: IndexId| sizes.get(&id.table.physical_name()).copied().unwrap_or_default();
+        behind.retain(|(index, _)| rows(index.id) >= self.shared.min_indexed_rows());
+        if is_round {
+            self.remove_useless(&wanted, rows).map_err(file_fault)?;
+            self.indexer.last_round = Some(Instant::now());
+        }
+        self.indexer.queue = behind.into();
+        Ok(())
+    }
+
+    /// Removes what is not wanted any more, is damaged, or is mostly about deleted rows. The next round builds that anew.
+    fn remove_useless(&self, wanted: &[Index], table_rows: impl Fn(IndexId) -> u64) -> io::Result<()> {
+        let (indexes, mut indexed_rows) = (&self.shared.indexes, BTreeMap::<IndexId, u64>::new());
+        let all = indexes.all();
+        for (id, _, segments) in &all {
+            *indexed_rows.entry(*id).or_default() += segments.all.iter().map(|segment| segment.rows).sum::<u64>();
+        }
+        // Right after a start, the catalog may not have arrived yet.
+        let known = &self.indexer.wanted;
+        let is_unwanted = |id: IndexId| {
+            self.catalog.physical(id.table).is_none()
+                || known.contains_key(&id.table)
+                    && (wanted.iter().all(|index| index.id != id) || indexed_rows[&id] > 2 * table_rows(id))
+        };
+        let useless = all.iter().filter(|(id, _, segments)| is_unwanted(*id) || segments.is_damaged.load(Relaxed));
+        let useless = Vec::from_iter(useless.map(|(id, part, _)| (*id, *part)));
+        indexes.remove(|id, part| useless.contains(&(id, part)))
+    }
+
+    fn is_whole(&self, part: PartitionId) -> bool {
+        let shared = &self.shared;
+        shared.partitions.has(part)
+            && !shared.schemas.is_staged(part)
+            && !shared.inconsistent.lock().contains_key(&part)
+    }
+
+    /// Adds a segment for the partition's next rows. Returns whether more are left.
+    fn extend(&self, index: &Index, part: PartitionId) -> Result<bool, Fault> {
+        let (shared, table) = (&self.shared, index.id.table);
+        let current = self.catalog.physical(table).map(|physical| shared.indexes.of(&physical.definition));
+        if !self.is_whole(part) || current.into_iter().flatten().all(|it| it.id != index.id) {
+            return Ok(false);
+        }
+        let (before, state) = (shared.indexes.get(index.id, part), shared.partitions.get(part));
+        let (applied, buffered) = (state.applied().index(), shared.buffer.first_row_index(table, part));
+        let end = buffered.map_or(state.last_row_index(part), |first| first.0.saturating_sub(1));
+        let (stored, most) = (shared.table_rows(table, [part]), SEGMENT_GROUPS * shared.row_group_rows());
+        let labels = Vec::from_iter(stored.aliases.labels(part).map(|label| format!("_part = {label}"))).join(" OR ");
+        let within = |rows: Scan, first, last| rows.filter(&labels).filter(format!("_idx BETWEEN {first} AND {last}"));
+        let new = within(Scan::of(stored.file()), before.next, end);
+        let (mut rows, last) = self.write(|connection, _, _| first_rows(connection, &new, most))?;
+        let (has_more, last) = if rows >= most { (last < end, last) } else { (false, end) };
+        // A short segment is built again with the next one of about its size. So each row is read only a few times.
+        let mut kept = before.all.len();
+        while kept > 0 && before.all[kept - 1].rows <= (2 * rows).min(most.saturating_sub(rows)) {
+            (kept, rows) = (kept - 1, rows + before.all[kept - 1].rows);
+        }
+        // A rollback may bring hidden rows back, and those of the past table.
+        let relations = [Scan::of(stored.file())].into_iter().chain(stored.past_table());
+        let all = Scan::union(
+            relations.map(|it| within(it, before.start_after(kept), last).select(index.columns.join(", "))),
+        );
+        let keys = self.write(|connection, _, _| Ok(KeySet::read_all(connection, all.clone(), &index.columns)?))?;
+        let written = (rows > 0 || !keys.is_empty()).then(|| before.write(kept, last, rows, applied, keys));
+        let written = written.transpose().map_err(file_fault)?;
+        let complete_at = (!has_more && buffered.is_none()).then_some(applied);
+        shared.indexes.set(
+            index.id,
+            part,
+            written.as_ref().unwrap_or(&before).completed(before.next.max(last + 1), complete_at),
+        );
+        Ok(has_more)
+    }
+}
+
+/// The number and the last `_idx` of the rows of the first writes, as far as it takes to reach `most` rows.
+fn first_rows(connection: &Connection, rows: &Scan, most: u64) -> Result<(u64, u64), Fault> {
+    // Any such number of rows bounds them. Those that DuckDB finds first are about the oldest.
+    let bound = format!("SELECT coalesce(max(_idx), 0) FROM ({} LIMIT {most})", rows.select("_idx"));
+    let bound: u64 = connection.query_row(&bound, [], |row| row.get(0))?;
+    let writes = rows.clone().filter(format!("_idx <= {bound}")).select("_idx, count(*) AS n");
+    let sql = format!(
+        "SELECT coalesce(sum(n), 0)::UBIGINT, coalesce(max(_idx), 0)
+         FROM (FROM ({writes} GROUP BY _idx) QUALIFY sum(n) OVER (ORDER BY _idx) - n < {most})"
+    );
+    Ok(connection.query_row(&sql, [], |row| row.try_into())?)
+}
+
+fn file_fault(error: io::Error) -> Fault {
+    Fault::Storage(format!("the file of an index cannot be written: {error}"))
+}

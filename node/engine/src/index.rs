@@ -1,0 +1,195 @@
+//! Indexes: Bloom filters that say which of a table's rows may have a key. They only spare reading the others.
+//!
+//! Each store builds its own (`apply::indexing`). They lie in files beside DuckDB's, so that memory holds only their headers.
+
+mod bloom;
+pub(crate) mod key_set;
+pub(crate) mod segments;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use raftduck_model::{ColumnId, LogIndex, PartitionId, Table, TableId};
+use xxhash_rust::xxh3::xxh3_64;
+
+use self::key_set::KeySet;
+use self::segments::Segments;
+use crate::apply::catalog::physical_column;
+use crate::ranges::{self, Ranges};
+use crate::store::layout::{Compaction, IndexKeys};
+use crate::store::shared::Shared;
+
+const FOLDER: &str = "indexes";
+/// Fewer rows are read as fast as an index is asked.
+const MIN_ROWS: u64 = 1 << 18;
+/// With more keys, nearly every segment seems to have one.
+pub(crate) const MAX_KEYS: usize = 1 << 16;
+/// Each scan compares the statistics of all row groups. But one for several partitions reads all of their ranges in each.
+const MAX_SCANS: usize = 4;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct IndexId {
+    pub table: TableId,
+    /// A hash of all that its hashes depend on. So after a change of a type, or of DuckDB, it is another index.
+    signature: u64,
+}
+
+/// An index of a physical table.
+#[derive(Clone, Debug)]
+pub(crate) struct Index {
+    pub id: IndexId,
+    pub key: Vec<ColumnId>,
+    /// The physical names of these columns.
+    pub columns: Vec<String>,
+}
+
+impl Index {
+    /// None if the physical table lacks a column.
+    fn of(physical: &Table, key: &[ColumnId]) -> Option<Self> {
+        let positions: Vec<usize> = key.iter().map(|id| physical.position_of(*id)).collect::<Option<_>>()?;
+        let columns = Vec::from_iter(positions.iter().map(|place| physical_column(physical, *place)));
+        let kinds = Vec::from_iter(positions.iter().map(|place| physical.columns[*place].kind.to_string()));
+        let (build, revised) = (raftduck_duckdb::library_version(), physical.last_revised().0);
+        let signature = xxh3_64(format!("{build} {revised} {columns:?} {kinds:?}").as_bytes());
+        Some(Self { id: IndexId { table: physical.id, signature }, key: key.to_vec(), columns })
+    }
+}
+
+pub(crate) struct Indexes {
+    folder: PathBuf,
+    pub wanted: Mutex<Arc<IndexKeys>>,
+    /// Only the apply thread changes it.
+    built: Mutex<BTreeMap<(IndexId, PartitionId), Arc<Segments>>>,
+}
+
+impl Indexes {
+    /// Reads the headers of the files in a store's folder. `applied` has the positions of its partitions.
+    pub(crate) fn open(store: &Path, applied: &BTreeMap<PartitionId, LogIndex>) -> io::Result<Self> {
+        let (folder, mut built) = (store.join(FOLDER), BTreeMap::new());
+        fs::create_dir_all(&folder)?;
+        for entry in fs::read_dir(&folder)? {
+            let path = entry?.path();
+            let Some((id, part)) = path.file_name().and_then(|name| parse_name(name.to_str()?)) else { continue };
+            match applied.get(&part).and_then(|applied| Segments::open(&path, *applied).ok()) {
+                Some(segments) => _ = built.insert((id, part), Arc::new(segments)),
+                None => remove(&path)?,
+            }
+        }
+        Ok(Self { folder, wanted: Mutex::default(), built: Mutex::new(built) })
+    }
+
+    /// Those that a physical table should have.
+    pub(crate) fn of(&self, physical: &Table) -> Vec<Index> {
+        let wanted = Arc::clone(&self.wanted.lock());
+        wanted.get(&physical.id).into_iter().flatten().filter_map(|key| Index::of(physical, key)).collect()
+    }
+
+    pub(crate) fn get(&self, id: IndexId, part: PartitionId) -> Arc<Segments> {
+        let built = self.built.lock().get(&(id, part)).cloned();
+        built.unwrap_or_else(|| Arc::new(Segments::new(self.path(id, part), Vec::new())))
+    }
+
+    pub(crate) fn set(&self, id: IndexId, part: PartitionId, segments: Segments) {
+        self.built.lock().insert((id, part), Arc::new(segments));
+    }
+
+    pub(crate) fn all(&self) -> Vec<(IndexId, PartitionId, Arc<Segments>)> {
+        self.built.lock().iter().map(|((id, part), segments)| (*id, *part, Arc::clone(segments))).collect()
+    }
+
+    pub(crate) fn remove(&self, is_gone: impl Fn(IndexId, PartitionId) -> bool) -> io::Result<()> {
+        let gone = Vec::from_iter(self.built.lock().extract_if(.., |(id, part), _| is_gone(*id, *part)));
+        gone.into_iter().try_for_each(|((id, part), _)| remove(&self.path(id, part)))
+    }
+
+    fn of_all_partitions(&self, id: IndexId) -> BTreeMap<PartitionId, Arc<Segments>> {
+        let built = self.built.lock();
+        let own = built.range((id, PartitionId(0))..=(id, PartitionId(u32::MAX)));
+        own.map(|((_, part), segments)| (*part, Arc::clone(segments))).collect()
+    }
+
+    fn path(&self, IndexId { table, signature }: IndexId, part: PartitionId) -> PathBuf {
+        self.folder.join(format!("{}-{signature:016x}-{part}", table.0))
+    }
+}
+
+fn parse_name(name: &str) -> Option<(IndexId, PartitionId)> {
+    let [table, signature, part] = Vec::from_iter(name.split('-'))[..] else { return None };
+    let id = IndexId { table: TableId(table.parse().ok()?), signature: u64::from_str_radix(signature, 16).ok()? };
+    Some((id, PartitionId(part.parse().ok()?)))
+}
+
+/// For good: after a recovery, the partition may have other rows with the same `_idx`.
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| File::open(path.parent().unwrap_or(path))?.sync_all()),
+    }
+}
+
+/// What an index has answered. It holds for any later commit, as long as no column is changed.
+pub(crate) struct Probe {
+    table: TableId,
+    /// Each partition's segments, and the ranges of those that may have a key.
+    parts: BTreeMap<PartitionId, (Arc<Segments>, Ranges)>,
+    /// The rows of all these segments, and of those that have no key.
+    pub rows: u64,
+    pub skipped_rows: u64,
+}
+
+impl Shared {
+    /// The size from which a table gets its indexes.
+    pub(crate) fn min_indexed_rows(&self) -> u64 {
+        if self.options.compaction == Compaction::Eager { 0 } else { MIN_ROWS }
+    }
+
+    /// Whether the index could spare enough reading in these partitions, or else in all.
+    pub(crate) fn is_worth_probing(&self, index: &Index, parts: Option<&[PartitionId]>) -> bool {
+        let built = self.indexes.of_all_partitions(index.id);
+        let read = built.iter().filter(|(part, _)| parts.is_none_or(|parts| parts.contains(part)));
+        !built.is_empty() && read.map(|(_, segments)| segments.scattered_rows).sum::<u64>() >= self.min_indexed_rows()
+    }
+
+    /// None if most rows have to be read anyway.
+    pub(crate) fn probe<'a>(
+        &self,
+        index: &Index,
+        keys: impl Iterator<Item = (PartitionId, &'a KeySet)>,
+    ) -> Option<Probe> {
+        let mut probe = Probe { table: index.id.table, parts: BTreeMap::new(), rows: 0, skipped_rows: 0 };
+        let mut read_rows = 0;
+        for (part, keys) in keys {
+            let (segments, mut ranges) = (self.indexes.get(index.id, part), Ranges::default());
+            for segment in segments.probe(keys) {
+                ranges.insert(segment.first..=segment.last);
+                read_rows += segment.rows;
+            }
+            probe.rows += segments.all.iter().map(|segment| segment.rows).sum::<u64>();
+            probe.parts.insert(part, (segments, ranges));
+        }
+        probe.skipped_rows = probe.rows - read_rows;
+        (read_rows <= probe.skipped_rows || read_rows <= MIN_ROWS).then_some(probe)
+    }
+}
+
+impl Probe {
+    /// Conditions that exclude each other. Each row of these partitions that has one of the keys meets one of them. Call it
+    /// on the apply thread, or with the lock of `commits`.
+    pub(crate) fn conditions(&self, shared: &Shared, parts: &[PartitionId]) -> Vec<String> {
+        let (mut hits, mut tails, aliases) = (Vec::new(), BTreeMap::<_, Ranges>::new(), shared.aliases());
+        for part in parts {
+            let known = self.parts.get(part);
+            hits.extend(known.filter(|(_, ranges)| ranges.len() > 0).map(|(_, ranges)| (*part, ranges.clone())));
+            let changed = shared.partitions.get(*part).0.changes.lock().of(self.table);
+            if known.and_then(|(segments, _)| segments.complete_at) < Some(changed) {
+                tails.entry(*part).or_default().insert(known.map_or(0, |(segments, _)| segments.next)..=u64::MAX);
+            }
+        }
+        let scans = hits.chunks(hits.len().div_ceil(MAX_SCANS).max(1)).map(|hits| hits.iter().cloned().collect());
+        scans.chain([tails]).filter_map(|ranges| ranges::inside(&ranges, &aliases)).collect()
+    }
+}
