@@ -117,7 +117,7 @@ impl SessionStatement {
     }
 
     pub fn outlasts_session(&self) -> bool {
-        matches!(self, Self::KillTransaction(_) | Self::Source { .. })
+        matches!(self, Self::KillTransaction(_) | Self::Vacuum | Self::Source { .. })
     }
 
     /// The statement's name, as PostgreSQL reports it.

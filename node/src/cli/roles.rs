@@ -215,6 +215,9 @@ pub(crate) struct ControlOptions {
     /// The size of a table from which on stores exchange its rows, for tests with small tables.
     #[arg(long, env = "RAFTDUCK_EXCHANGE_FROM", value_name = "BYTES", hide = true)]
     pub exchange_from: Option<ByteSize>,
+    /// The number of rows from which on a DELETE names spans, for tests with small tables.
+    #[arg(long, value_name = "ROWS", hide = true)]
+    pub spans_from: Option<u64>,
     /// Behaves as a release of this level, to rehearse an upgrade.
     #[arg(long, env = "RAFTDUCK_LEVEL", default_value_t = LEVEL, hide = true)]
     pub level: u32,
@@ -268,6 +271,7 @@ impl ControlOptions {
                 keep_dropped: self.keep_dropped.0,
                 min_spread_bytes: self.spread_from.map(|bytes| bytes.0),
                 min_exchange_bytes: self.exchange_from.map_or(limits.min_exchange_bytes, |bytes| bytes.0),
+                min_span_rows: self.spans_from.unwrap_or(limits.min_span_rows),
                 ..limits
             },
             cors_origins: self.cors_origins.clone(),

@@ -1,14 +1,16 @@
 //! Finds the values that a store's query allows in columns, so that indexes can leave out the rows with others.
 
+use raftduck_model::ColumnType;
 use raftduck_model::calendar::CivilDate;
 use raftduck_model::hash::KeyValue;
 use raftduck_model::lookup::{Lookup, Values};
 use raftduck_model::table::{Column, Table};
+use serde_json::Value;
 
 use super::inline::inline;
 use super::keys::values_of_all;
 use super::source::{TableQuery, conditions, filtered_subquery};
-use crate::ast::{Expr, GroupMode, JoinKind, Select, Visit};
+use crate::ast::{Expr, ExprKind, GroupMode, JoinKind, Op, Query, Select, Visit};
 use crate::tree::Tree;
 
 /// `json` is the query's syntax tree. `tables` are those of the store, and `given` those that come with the query.
@@ -31,23 +33,60 @@ pub fn lookups(json: &str, tables: &[Table], given: &[&Table]) -> Vec<Lookup> {
 
 /// The constants in the conditions of the query that reads the table, or of those around it, as a view or a policy has them.
 fn listed(tree: &Tree, source: &TableQuery<'_>, column: &Column) -> Option<Values> {
-    let is_column = |value: &Expr| source.column(value) == Some(&column.name);
-    let mut found = values_of_all(&is_column, &column.kind, &source.conditions);
+    let mut found = allowed(&|value| source.column(value) == Some(&column.name), &column.kind, &source.conditions);
     let (mut query, mut name) = (source.query, column.name.as_str());
     while found.is_none() {
         name = passed_on(query, name)?;
         let outer = filtered_subquery(tree, query)?;
         let is_column = |value: &Expr| outer.column(value).is_some_and(|own| own.eq_ignore_ascii_case(name));
-        found = values_of_all(&is_column, &column.kind, &outer.conditions);
+        found = allowed(&is_column, &column.kind, &outer.conditions);
         let reads_it = |reader: &&Select| {
-            reader.from.subquery().and_then(|it| it.as_select()).is_some_and(|it| std::ptr::eq(it, query))
+            reader.from.subquery().and_then(Query::as_select).is_some_and(|it| std::ptr::eq(it, query))
         };
         match tree.selects().find(reads_it) {
             Some(reader) => query = reader,
             None => break,
         }
     }
-    Some(Values::Listed(found?.into_iter().map(text).collect::<Option<_>>()?))
+    found.map(Values::Listed)
+}
+
+/// The texts of a column's values with which all conditions can be true. None if they can be true with any.
+fn allowed(is_column: &dyn Fn(&Expr) -> bool, kind: &ColumnType, conditions: &[&Expr]) -> Option<Vec<String>> {
+    // Drivers write `name::text = $1`.
+    let is_column = &|value: &Expr| match &value.kind {
+        ExprKind::Cast(cast) => {
+            cast.plain_type().and_then(|it| it.parse().ok()).as_ref() == Some(kind) && is_column(&cast.child)
+        }
+        _ => is_column(value),
+    };
+    let constants =
+        values_of_all(is_column, kind, conditions).and_then(|values| values.into_iter().map(text).collect());
+    constants.or_else(|| conditions.iter().find_map(|condition| in_array(is_column, kind, condition)))
+}
+
+/// The items of `column = ANY($1)`, whose parameter has become the cast of a text.
+fn in_array(is_column: &dyn Fn(&Expr) -> bool, kind: &ColumnType, condition: &Expr) -> Option<Vec<String>> {
+    let any = condition.as_subquery().filter(|it| it.is_in() && it.child.as_ref().is_some_and(is_column))?;
+    let [item] = any.query().as_select()?.items.as_slice() else { return None };
+    let [mut list] = Vec::from_iter(item.as_call().filter(|_| item.is_unnest())?.values())[..] else { return None };
+    if let ExprKind::Operator(first) = &list.kind
+        && first.op == Op::Coalesce
+    {
+        list = first.children.first()?;
+    }
+    let ExprKind::Cast(cast) = &list.kind else { return None };
+    let [of] = cast.to.as_type().filter(|_| !cast.is_try)?.children.as_slice() else { return None };
+    let of: ColumnType = of.as_type().filter(|of| of.children.is_empty())?.name.parse().ok()?;
+    // Without escapes, DuckDB reads the text as JSON does.
+    let text = cast.child.text().filter(|text| !text.contains(['\\', '\'']))?;
+    let items: Vec<Option<Value>> = serde_json::from_str(text).ok()?;
+    let item = |item: Value| match item {
+        Value::String(text) if of == *kind && kind.is_indexable() => Some(text),
+        Value::Number(number) if of.is_integer() && kind.is_integer() && !number.is_f64() => Some(number.to_string()),
+        _ => None,
+    };
+    items.into_iter().flatten().map(item).collect()
 }
 
 /// The name of a column in the result of a query that only filters the rows of one relation.

@@ -126,7 +126,8 @@ impl Change<'_> {
         let empties = search.deletes() && search.head.filter.is_none();
         let has_keys = self.by_row && !empties && !search.table.primary_key.is_empty();
         let sql = search.query(self.not_own(), has_keys).await?;
-        let asked = search.request_for(&sql, Some(SMALL_ROWS));
+        let most = if search.deletes() { SMALL_ROWS.min(search.work.control.limits.min_span_rows) } else { SMALL_ROWS };
+        let asked = search.request_for(&sql, Some(most));
         let mut found = match gather(Execution { asked: &asked, ..search.work }, || search.view_now(), &sql.text).await
         {
             Ok((found, false)) => found,

@@ -23,8 +23,6 @@ use super::plan::PlannedPart;
 use super::search::Search;
 use crate::dml::replace::replacement;
 
-/// Fewer rows are listed.
-const MIN_ROWS: u64 = 1 << 17;
 /// About the number of blocks into which the entries of all partitions are divided.
 const BLOCKS: u64 = 1 << 15;
 /// The rows of a smaller span are listed, which is faster than a condition of its own.
@@ -56,7 +54,7 @@ impl Search<'_> {
         let settled = settled_index(self.work, &self.table).await?.unwrap_or(u64::MAX);
         let select = format!("SELECT _part, min(_idx), max(_idx), count(*), count(*) {} AND", self.rows(0, settled));
         let matches = self.blocks(&select, "GROUP BY _part").await?;
-        if matches.iter().map(|block| block.rows).sum::<u64>() < MIN_ROWS {
+        if matches.iter().map(|block| block.rows).sum::<u64>() < self.work.control.limits.min_span_rows {
             return Ok(Rounds::new());
         }
         let first = matches.iter().map(|block| block.first).min().unwrap_or_default();
@@ -73,7 +71,7 @@ impl Search<'_> {
                 mixed = self.mixed_blocks(kept, last).await?;
             }
         }
-        let are_many = mixed.iter().map(|block| block.matching).sum::<u64>() >= MIN_ROWS;
+        let are_many = mixed.iter().map(|block| block.matching).sum::<u64>() >= self.work.control.limits.min_span_rows;
         let mut rounds = if are_many { rounds(&mixed) } else { Rounds::new() };
         if first <= end {
             rounds.push_front(self.common_span(start..=end, &matches, &mixed));
