@@ -101,6 +101,10 @@ impl Indexes {
         self.built.lock().iter().map(|((id, part), segments)| (*id, *part, Arc::clone(segments))).collect()
     }
 
+    pub(crate) fn bytes(&self) -> u64 {
+        self.built.lock().values().map(|segments| segments.bytes()).sum()
+    }
+
     pub(crate) fn remove(&self, is_gone: impl Fn(IndexId, PartitionId) -> bool) -> io::Result<()> {
         let gone = Vec::from_iter(self.built.lock().extract_if(.., |(id, part), _| is_gone(*id, *part)));
         gone.into_iter().try_for_each(|((id, part), _)| remove(&self.path(id, part)))

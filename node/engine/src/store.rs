@@ -414,7 +414,7 @@ impl Store {
             pending_compaction_rows: stats.pending_compaction_rows + shared.buffer.row_count() as u64,
             running_queries: shared.running.count() as u64,
             reattachments: shared.attachment.reattachments(),
-            file_bytes: fs::metadata(self.0.folder.join(FILE)).map(|file| file.len()).unwrap_or_default(),
+            file_bytes: fs::metadata(self.0.folder.join(FILE)).map_or(0, |file| file.len()) + shared.indexes.bytes(),
             ..stats
         }
     }

@@ -47,8 +47,9 @@ pub(super) struct Compactor {
     /// The rows that were moved since a checkpoint was last requested.
     moved: u64,
     running: Option<Running>,
-    /// Set by [`Applier::compact_again`], until a step finds nothing that it can do.
-    pub is_redoing: bool,
+    /// The table of [`Applier::compact_again`], which goes first, and its rows that are left. It ends sooner if a step finds
+    /// nothing that it can do there.
+    redo: Option<(TableId, u64)>,
 }
 
 impl Compactor {
@@ -104,6 +105,10 @@ impl Compactor {
         self.tables.get(&table).is_some_and(|backlog| !backlog.partitions.is_empty() || backlog.rows.is_none())
     }
 
+    pub(super) fn is_redoing(&self) -> bool {
+        self.redo.is_some()
+    }
+
     /// Whether a run is being moved, or was and awaits [`Applier::finish_relocation`].
     pub(super) fn is_busy(&self) -> bool {
         self.running.is_some()
@@ -115,12 +120,12 @@ impl Compactor {
 }
 
 impl Applier {
-    /// Has a table's rows compacted again from this `_idx` on.
-    pub(super) fn compact_again(&mut self, table: TableId, index: u64) -> Result<(), Fault> {
+    /// Has a table's rows compacted again from this `_idx` on. There are about so many.
+    pub(super) fn compact_again(&mut self, table: TableId, index: u64, rows: u64) -> Result<(), Fault> {
         self.write(|connection, _, _| write::atomically(connection, || Progress::rewind(connection, table, index)))?;
         self.compactor.note_flushes(&self.shared);
         self.compactor.tables.remove(&table);
-        self.compactor.is_redoing = true;
+        self.compactor.redo = Some((table, rows));
         self.background.pause(background::Task::Compaction, Pause::BRIEF);
         Ok(())
     }
@@ -150,6 +155,7 @@ impl Applier {
                     *backlog = PartitionBacklog { rows: after.rows + appended, ..after };
                 }
                 self.compactor.moved += rows;
+                self.compactor.redo = self.compactor.redo.and_then(|(id, left)| Some((id, left.checked_sub(rows)?)));
                 self.pause_after_moving(took)
             }
             Ok(None) => Pause::POLL,
@@ -165,7 +171,7 @@ impl Applier {
         let is_eager = shared.options.compaction == Compaction::Eager;
         let policy = Policy { group_rows: shared.attachment.max_group_rows(), is_eager };
         let idle = if is_eager { Pause::POLL } else { Pause::IDLE };
-        let is_redoing = std::mem::take(&mut self.compactor.is_redoing);
+        let redo = self.compactor.redo.take();
         if shared.options.compaction == Compaction::Off
             || !Feature::Compaction.is_at(shared.schemas.level())
             || shared.checkpoints.is_held()
@@ -173,13 +179,13 @@ impl Applier {
         {
             return Ok(idle);
         }
-        let Some((table, task)) = self.next_task(policy) else {
+        let Some((table, task)) = self.next_task(policy, redo.map(|(table, _)| table)) else {
             if shared.stats.lock().pending_compaction_rows == 0 {
                 self.compactor.checkpoint_from(policy.group_rows, &shared);
             }
             return Ok(idle);
         };
-        self.compactor.is_redoing = is_redoing && shared.checkpoints.has_spare_room();
+        self.compactor.redo = redo.filter(|(redone, _)| *redone == table && shared.checkpoints.has_spare_room());
         // A checkpoint may detach the file.
         let Some(no_checkpoint) = shared.schema_lock.try_lock() else { return Ok(Pause::POLL) };
         shared.check_halted()?;
@@ -211,7 +217,7 @@ impl Applier {
     }
 
     /// Brings the backlogs in line with the catalog, publishes their state, and chooses a task.
-    fn next_task(&mut self, policy: Policy) -> Option<(TableId, Task)> {
+    fn next_task(&mut self, policy: Policy, first: Option<TableId>) -> Option<(TableId, Task)> {
         let (sort_keys, now) = (Arc::clone(&self.shared.sort_keys.lock()), Instant::now());
         let tables = &mut self.compactor.tables;
         let current = sort_keys.iter().filter_map(|(table, key)| {
@@ -226,7 +232,8 @@ impl Applier {
         let mut partitions: Vec<PartitionId> = self.shared.partitions.indexes().into_keys().collect();
         partitions.retain(|part| !self.shared.schemas.is_staged(*part));
         self.shared.stats.lock().pending_compaction_rows = tables.values().map(|it| it.pending_rows(policy)).sum();
-        let mut in_turn = tables.iter().filter(|(table, _)| **table > *last).chain(tables.range(..=*last));
+        let in_turn = tables.iter().filter(|(table, _)| **table > *last).chain(tables.range(..=*last));
+        let mut in_turn = first.and_then(|table| tables.get_key_value(&table)).into_iter().chain(in_turn);
         in_turn.find_map(|(table, backlog)| Some((*table, backlog.next_task(&partitions, policy, now)?)))
     }
 

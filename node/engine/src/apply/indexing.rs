@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use duckdb::Connection;
 use raftduck_duckdb::Fault;
+use raftduck_duckdb::fault::catch_panic;
 use raftduck_model::{Feature, PartitionId, TableId};
 
 use super::Applier;
@@ -50,7 +51,7 @@ impl Applier {
             return Ok(Pause::IDLE);
         }
         let worked = match self.indexer.queue.pop_front() {
-            Some((index, part)) => self.extend(&index, part).map(|has_more| {
+            Some((index, part)) => catch_panic(|| self.extend(&index, part)).map(|has_more| {
                 self.indexer.queue.extend(has_more.then_some((index, part)));
             }),
             None => {
@@ -96,11 +97,11 @@ impl Applier {
                 }
             }
         }
-        let needs_sizes = !behind.is_empty() || is_round && !wanted.is_empty();
+        let needs_sizes = !behind.is_empty() || is_round && !wanted.is_empty() && shared.min_indexed_rows() > 0;
         let sizes = needs_sizes.then(|| self.write(|connection, _, _| schema_change::table_sizes(connection)));
-        let sizes = sizes.transpose()?.unwrap_or_default();
-        let rows = |id: IndexId| sizes.get(&id.table.physical_name()).copied().unwrap_or_default();
-        behind.retain(|(index, _)| rows(index.id) >= self.shared.min_indexed_rows());
+        let sizes = sizes.transpose()?;
+        let rows = |id: IndexId| sizes.as_ref()?.get(&id.table.physical_name()).copied();
+        behind.retain(|(index, _)| rows(index.id) >= Some(self.shared.min_indexed_rows()));
         if is_round {
             self.remove_useless(&wanted, rows).map_err(file_fault)?;
             self.indexer.last_round = Some(Instant::now());
@@ -110,7 +111,7 @@ impl Applier {
     }
 
     /// Removes what is not wanted any more, is damaged, or is mostly about deleted rows. The next round builds that anew.
-    fn remove_useless(&self, wanted: &[Index], table_rows: impl Fn(IndexId) -> u64) -> io::Result<()> {
+    fn remove_useless(&self, wanted: &[Index], table_rows: impl Fn(IndexId) -> Option<u64>) -> io::Result<()> {
         let (indexes, mut indexed_rows) = (&self.shared.indexes, BTreeMap::<IndexId, u64>::new());
         let all = indexes.all();
         for (id, _, segments) in &all {
@@ -121,7 +122,8 @@ impl Applier {
         let is_unwanted = |id: IndexId| {
             self.catalog.physical(id.table).is_none()
                 || known.contains_key(&id.table)
-                    && (wanted.iter().all(|index| index.id != id) || indexed_rows[&id] > 2 * table_rows(id))
+                    && (wanted.iter().all(|index| index.id != id)
+                        || table_rows(id).is_some_and(|rows| indexed_rows[&id] > 2 * rows))
         };
         let useless = all.iter().filter(|(id, _, segments)| is_unwanted(*id) || segments.is_damaged.load(Relaxed));
         let useless = Vec::from_iter(useless.map(|(id, part, _)| (*id, *part)));

@@ -119,7 +119,7 @@ impl Applier {
             round.tables.truncate(round.tables.len() - usize::from(round.rows.is_none()));
             return Ok(Some(self.pause_after_moving(begun.elapsed())));
         };
-        if self.compactor.is_redoing {
+        if self.compactor.is_redoing() {
             return Ok(Some(Pause::POLL));
         }
         let room = shared.attachment.free_bytes().saturating_sub(round.moved).min(shared.options.run_bytes());
@@ -177,23 +177,22 @@ impl Applier {
     /// apart. None if the table is empty.
     fn begin_table(&mut self, name: &str, rows: Option<u64>) -> Result<Option<(i64, i64)>, Fault> {
         let file = format!("store.main.{name}");
-        let last: Option<i64> = self.write(|connection, _, _| {
-            let last = connection.query_row(&format!("SELECT max(rowid) FROM {file}"), [], |row| row.get(0))?;
-            if Option::<i64>::is_none(&last) {
-                // DuckDB leaves the metadata of an unchanged table where it is. No checkpoint begins between the two.
-                connection.execute_batch(&format!("INSERT INTO {file} DEFAULT VALUES"))?;
-                connection.execute_batch(&format!("DELETE FROM {file}"))?;
-            }
-            Ok(last)
-        })?;
-        let Some(last) = last else { return Ok(None) };
+        let last = format!("SELECT max(rowid) FROM {file}");
+        let last: Option<i64> =
+            self.write(|connection, _, _| Ok(connection.query_row(&last, [], |row| row.get(0))?))?;
+        let Some(last) = last else {
+            // DuckDB leaves the metadata of an unchanged table where it is. This row is in no partition, so nobody reads it.
+            let statements = [format!("INSERT INTO {file} DEFAULT VALUES"), format!("DELETE FROM {file}")];
+            self.write(|connection, _, _| Ok(statements.iter().try_for_each(|sql| connection.execute_batch(sql))?))?;
+            return Ok(None);
+        };
         let first = rows.map_or(0, |rows| (last + 1 - rows as i64).max(0));
         if let Some(Relation::Live(table)) = Relation::parse(name)
             && self.compactor.has_runs(table)
         {
             let oldest = format!("SELECT min(_idx) FROM {file} WHERE rowid >= {first}");
             let oldest = self.write(|connection, _, _| Ok(connection.query_row(&oldest, [], |row| row.get(0))?))?;
-            self.compact_again(table, oldest)?;
+            self.compact_again(table, oldest, (last + 1 - first) as u64)?;
         }
         Ok(Some((first, last)))
     }

@@ -37,7 +37,8 @@ impl KeySet {
         let named = String::from_iter(values.iter().zip(&names).map(|(value, name)| format!(", {value} AS {name}")));
         let keys = rows.project(format!("({group})::BIGINT AS number{named}"));
         let keys = keys.filter_all(names.iter().map(|name| format!("{name} IS NOT NULL")));
-        let bound = |value: String| format!(", create_sort_key({value}, 'ASC NULLS LAST')");
+        // Without a text in it, a short sort key would be a number instead of bytes.
+        let bound = |value: String| format!(", create_sort_key({value}, 'ASC NULLS LAST', '', 'ASC NULLS LAST')");
         let bounds = names.iter().flat_map(|name| [format!("min({name})"), format!("max({name})")]).map(bound);
         let columns = format!("number, list(hash({})){}", names.join(", "), String::from_iter(bounds));
         let mut sets = Vec::new();
@@ -75,4 +76,34 @@ fn prefix(bytes: &[u8]) -> u128 {
     let mut first = [0; size_of::<u128>()];
     first.iter_mut().zip(bytes).for_each(|(own, byte)| *own = *byte);
     u128::from_be_bytes(first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_of_every_type_have_hashes_and_bounds_in_order() {
+        let connection = Connection::open_in_memory().unwrap();
+        let signed = ["TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT"];
+        let unsigned = ["UTINYINT", "USMALLINT", "UINTEGER", "UBIGINT"];
+        let times = ["DATE", "TIMESTAMP", "TIMESTAMPTZ", "TIMESTAMP_NS"];
+        let nil = "00000000-0000-0000-0000-00000000000";
+        let [low, high] = [format!("{nil}1"), format!("f{}", &nil[1..]) + "0"];
+        let mut cases = vec![("BOOLEAN", "false", "true"), ("VARCHAR", "", "a"), ("ENUM('b', 'a')", "b", "a")];
+        cases.extend(signed.map(|kind| (kind, "-1", "1")).into_iter().chain([("UUID", &*low, &*high)]));
+        cases.extend(unsigned.map(|kind| (kind, "1", "255")));
+        cases.extend(times.map(|kind| (kind, "1969-01-01", "2026-01-01")));
+        for (kind, low, high) in cases {
+            let [low, high, both] =
+                [format!("'{low}'"), format!("'{high}'"), format!("'{high}', NULL, '{low}'")].map(|texts| {
+                    let rows = Scan::of(format!("unnest([{texts}]) AS texts(it)"));
+                    KeySet::read_all(&connection, rows, &[format!("it::{kind}")]).unwrap()
+                });
+            assert!(low.bounds.0[0].1 < high.bounds.0[0].0, "{kind}");
+            assert_eq!(both.bounds.0, [(low.bounds.0[0].0, high.bounds.0[0].1)], "{kind}");
+            assert_eq!(both.hashes.len(), 2, "{kind}");
+            assert!([low, high].iter().all(|one| both.hashes.contains(&one.hashes[0])), "{kind}");
+        }
+    }
 }

@@ -128,6 +128,10 @@ impl Segments {
         Ok(Self::new(path.to_owned(), all))
     }
 
+    pub(super) fn bytes(&self) -> u64 {
+        self.all.last().map_or(0, Segment::end)
+    }
+
     /// The lowest `_idx` of a segment that follows the first `kept` ones.
     pub(crate) fn start_after(&self, kept: usize) -> u64 {
         self.all[..kept].last().map_or(0, |segment| segment.last + 1)

@@ -22,6 +22,7 @@ pub struct EngineStats {
     /// The pairs of an index and a partition whose filters are being built.
     pub pending_index_partitions: u64,
     pub running_queries: u64,
+    /// Those of DuckDB's file and of the indexes.
     pub file_bytes: u64,
 }
 

@@ -26,4 +26,5 @@ mod streams;
 mod support;
 mod transactions;
 mod unapplied;
+mod vacuum;
 mod write_buffer;

@@ -1,6 +1,7 @@
 //! Transactions and old snapshots: a store has the rows of a model, whatever happens to it between their entries.
 
 mod batching;
+mod indexes;
 mod keys;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,5 +1,7 @@
 //! Finds the values that a store's query allows in columns, so that indexes can leave out the rows with others.
 
+use std::collections::BTreeSet;
+
 use raftduck_model::ColumnType;
 use raftduck_model::calendar::CivilDate;
 use raftduck_model::hash::KeyValue;
@@ -105,7 +107,9 @@ fn passed_on<'a>(query: &'a Select, name: &'a str) -> Option<&'a str> {
         _ => false,
     };
     let new = query.items.iter().find(is_it)?.item_name();
-    let is_clear = query.items.iter().filter(|item| item.item_name().eq_ignore_ascii_case(new)).count() == 1;
+    // DuckDB invents names for items without one and for duplicates, and these may take the place of another.
+    let names = BTreeSet::from_iter(query.items.iter().map(|item| item.item_name().to_ascii_lowercase()));
+    let is_clear = names.len() == query.items.len() && !names.contains("");
     let is_by_row = !query.items.exprs().any(|node| node.is_window() || node.is_star() || node.is_unnest());
     (is_clear && is_by_row).then_some(new)
 }
@@ -138,3 +142,6 @@ fn text(value: KeyValue<'_>) -> Option<String> {
         _ => return None,
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -313,3 +313,22 @@ PIVOT t ON b IN ('x' AS y) USING sum(a)
 VALUES (DEFAULT)
 WITH x AS (UPDATE t SET a = 1 RETURNING a) FROM x
 SELECT * FROM t AT (TIMESTAMP => now()), t AS x AT (VERSION => $1)
+
+-- Lookups
+SELECT a FROM t WHERE k IN (5, 6)
+SELECT a FROM t WHERE k::BIGINT = 5
+SELECT a FROM t WHERE k::TINYINT = 5
+SELECT a FROM t WHERE k = ANY(SELECT unnest(coalesce('[5,null,6]'::SMALLINT[], [NULL])))
+SELECT a FROM t WHERE k = ANY(SELECT unnest('[5.5]'::DOUBLE[]))
+SELECT a FROM t WHERE k = 5 OR a = 1
+SELECT * FROM (SELECT x AS y FROM (SELECT k AS x, a FROM t WHERE a > 0) v) w WHERE y = 5
+SELECT * FROM (SELECT a AS k, k AS a FROM t) v WHERE a = 5 AND k = 6
+SELECT * FROM (SELECT k FROM t LIMIT 3) v WHERE k = 5
+SELECT * FROM (SELECT k, count(*) OVER () AS n FROM t) v WHERE k = 5
+SELECT * FROM t x, t y WHERE x.k = 5
+SELECT * FROM t SEMI JOIN g ON t.k = g.k
+SELECT * FROM t LEFT JOIN g ON t.k = g.k
+SELECT * FROM t ANTI JOIN g ON t.k = g.k
+WITH g AS MATERIALIZED (SELECT 1 AS k) SELECT * FROM t JOIN g ON t.k = g.k
+SELECT * FROM (SELECT a, a, k AS a_1 FROM t) v WHERE a_1 = 5
+SELECT * FROM (SELECT a + 0, k AS "(a + 0)" FROM t) v WHERE "(a + 0)" = 5

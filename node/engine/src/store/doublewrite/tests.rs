@@ -94,3 +94,10 @@ fn golden_bytes() {
     assert_eq!(copy[16 + HEADER_BYTES..][..10], [0, 0, 0, 0, 0, 0, 0, 0, 3, 3]);
     assert_eq!(copy[copy.len() - 8..], [250, 195, 91, 122, 197, 125, 166, 192], "XXH3 of all before");
 }
+
+#[test]
+fn blocks_keep_their_places_in_the_copy() {
+    let before = [(7, 0), (3, 0), (9, 0), (5, 0)];
+    assert_eq!(in_their_places(&[2, 5, 9], &before), [2, 5, 9]);
+    assert_eq!(in_their_places(&[1, 3, 5, 7, 8], &before), [7, 3, 1, 5, 8]);
+}

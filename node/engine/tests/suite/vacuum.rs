@@ -1,0 +1,71 @@
+//! A file shrinks to what its rows take, and loses none of them.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
+use raftduck_engine::Store;
+use raftduck_model::{CommandBody, Table, TableId};
+use raftduck_rows::arrow_schema;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::support::snapshot::digest;
+use crate::support::*;
+
+/// Rows that do not compress.
+fn noise(from: i64, count: i64) -> RecordBatch {
+    let text =
+        |key: i64| String::from_iter((0..4).map(|at| format!("{:032x}", xxh3_128(&(4 * key + at).to_le_bytes()))));
+    let values: ArrayRef = Arc::new(StringArray::from_iter_values((from..from + count).map(text)));
+    let columns = vec![Arc::new(Int64Array::from_iter_values(from..from + count)), values];
+    RecordBatch::try_new(arrow_schema::of_table(&events()), columns).unwrap()
+}
+
+/// Leaves the rows of `events`, and an empty table, behind the free space of a dropped table.
+async fn with_free_front(store: &Store) {
+    let [dropped, empty] = [2, 3].map(|id| Table { id: TableId(id), ..events() });
+    let mut log = vec![set_schema(&dropped)];
+    log.extend((0..8).map(|entry| insert(&dropped, entry as u128, &noise(entry * 20_000, 20_000))));
+    apply_all(store, 1, 1, log).await;
+    store.checkpoint().await.unwrap();
+    let log = vec![set_schema(&events()), set_schema(&empty), insert(&events(), 9, &noise(0, 20_000))];
+    apply_all(store, 1, 10, log).await;
+    store.checkpoint().await.unwrap();
+    apply(store, 1, 13, command(1, CommandBody::DropTable(dropped.id))).await;
+    store.checkpoint().await.unwrap();
+}
+
+#[tokio::test]
+async fn free_space_before_the_rows_goes_and_they_keep_their_order() {
+    let (folder, store) = fresh();
+    with_free_front(&store).await;
+    let (bytes, state) = (store.stats().file_bytes, digest(&store, 1).await);
+    store.vacuum().await.unwrap();
+    let after = store.stats().file_bytes;
+    assert!(after < bytes / 3, "{after} of {bytes}");
+    let store = reopen(store, folder.path());
+    assert_eq!(digest(&store, 1).await, state);
+    let disordered = "SELECT count(*) FROM (SELECT k, row_number() OVER () - 1 AS place FROM events) WHERE k <> place";
+    assert_eq!(number(&store, disordered, &[events()]).await, 0);
+}
+
+#[tokio::test]
+async fn child_that_vacuums() {
+    let Some(folder) = crash::folder() else { return };
+    let store = open(&folder);
+    println!("\nopened");
+    store.vacuum().await.unwrap();
+    println!("vacuumed");
+    std::future::pending::<()>().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: cargo xtask stress"]
+async fn stress_a_kill_during_a_vacuum_loses_nothing() {
+    let (base, store) = fresh();
+    with_free_front(&store).await;
+    let state = digest(&store, 1).await;
+    close(store);
+    let (rows, found) = (base.path().join("rows"), async |store: &Store| digest(store, 1).await);
+    crash::check_kills("vacuum::child_that_vacuums", "vacuumed", &[(rows.as_path(), "rows")], [&state, &state], found)
+        .await;
+}
