@@ -175,17 +175,21 @@ def minio(folder):
 
 
 class Cluster(Database):
-    """Some workers and two gateways. Statements go to the gateway that `server` names."""
+    """Some workers and two gateways. Statements go to the gateway that `server` names.
 
-    def __init__(self, stack, folder, flags, port=BASE_PORT, bootstrap=(), workers=3):
+    `flags` are for both gateways. `own_flags` gives further ones for a role and a process's number within it.
+    """
+
+    def __init__(self, stack, folder, flags, port=BASE_PORT, bootstrap=(), workers=3, own_flags=lambda *_: ()):
         (folder / "secret").write_text(SECRET + SECRET)
         secret, self.port = f"--cluster-token-file={folder}/secret", port
         stores = ",".join(f"127.0.0.1:{port + number}" for number in range(2, 2 + workers))
         keys = {"RAFTDUCK_TOKEN": SECRET, "AWS_ACCESS_KEY_ID": "admin", "AWS_SECRET_ACCESS_KEY": SECRET}
 
-        def start(role, port, *more):
-            command = [RAFTDUCK, role, f"--listen=127.0.0.1:{port}", "--memory=1GiB", secret, *more]
-            return stack.enter_context(Daemon(folder, port, command, **keys))
+        def start(role, own, *more):
+            command = [RAFTDUCK, role, f"--listen=127.0.0.1:{own}", "--memory=1GiB", secret, *more]
+            command += own_flags(role, own - port - 2 * (role == "worker"))
+            return stack.enter_context(Daemon(folder, own, command, **keys))
 
         self.workers = [start("worker", own, f"--data={own}") for own in range(port + 2, port + 2 + workers)]
         call(RAFTDUCK, "bootstrap", "--stores", stores, "--cluster-uuid", uuid4(), secret, *bootstrap)

@@ -11,10 +11,11 @@ from history_model import History
 from interleavings import Interleavings
 from retention_model import Retention
 from shrinking import shrink
+from spans_model import Spans
 from timeline import run_together
 from workspace import Workspace
 
-MODELS = {model.__name__: model for model in (History, Retention)}
+MODELS = {model.__name__: model for model in (History, Retention, Spans)}
 PROGRESS_SECONDS = 30
 
 

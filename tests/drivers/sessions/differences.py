@@ -6,6 +6,8 @@ from enum import Enum
 class Allowed(Enum):
     QUERIES = "queries never wait, and hold no lock"
     WHOLE_TABLES = "FOR UPDATE, FOR SHARE and every LOCK mode but ACCESS SHARE lock the whole table"
+    INDEXES = "in a transaction, CREATE INDEX locks the table as other DDL does, also against another CREATE INDEX"
+    VACUUM = "VACUUM waits for no lock"
     STORED_CHANGES = "a transaction holds a table or row only once it has stored a change there"
     ONLINE_DDL = "DDL outside of a transaction waits for lockers, but mostly not for writers"
     VICTIM = "the youngest transaction is a deadlock's victim"
@@ -31,4 +33,8 @@ def emulate(step, in_transaction):
         return f"SAVEPOINT query; {step.sql}", "ROLLBACK TO query; RELEASE query"
     if step.kind == "lock" and step.has("^SELECT"):  # Allowed.WHOLE_TABLES
         return f"LOCK TABLE {step.target} IN EXCLUSIVE MODE; {step.sql}", None
+    if step.has("^CREATE INDEX") and in_transaction:  # Allowed.INDEXES
+        return f"LOCK TABLE {step.target} IN EXCLUSIVE MODE; {step.sql}", None
+    if step.kind == "vacuum":  # Allowed.VACUUM
+        return "DO 'BEGIN END'", None
     return step.sql, None

@@ -12,7 +12,7 @@ def seeds(text):
 
 
 def arguments():
-    parser = server_options(__doc__)
+    parser = server_options(__doc__, eager="some")
     add = parser.add_argument
     add("--seeds", type=seeds, default=[], help="interleavings to compare with PostgreSQL, such as 1..5000 or 7,12")
     add("--timelines", type=seeds, default=[], metavar="SEEDS", help="scripts with splits, kills and restores")

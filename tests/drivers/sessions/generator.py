@@ -8,9 +8,11 @@ import itertools
 import random
 
 from steps import FIRST_FRESH_ID, SETUP, Step
-from workspace import GUEST
+from workspace import GUEST, JANITOR
 
 LENGTH, ROUNDS = 30, 3
+# Further rows, which only statements with several rows change. Each batch is a log entry, and spans consist of those.
+BATCHES = range(11, 15), range(15, 18), range(18, 22)
 SHAPES = [
     "id int PRIMARY KEY, k int, v int",
     "id int PRIMARY KEY, k int UNIQUE, v int",
@@ -34,6 +36,8 @@ class Generator:
         self.reversals = []
         self.schedule = self.freely if seed % 2 else self.in_collisions
         self.has_lookup = self.has_guest and self.chance(0.25)
+        self.has_batches = self.chance(0.5)
+        self.vacuum_chance = self.pick(0, 0, 0.1)
 
     def pick(self, *choices):
         return self.random.choice(choices)
@@ -48,7 +52,10 @@ class Generator:
     def steps(self, oracle):
         """Interleaves the sessions. The oracle has run each step before the next is chosen."""
         yield from (Step(SETUP, sql) for sql in self.setup())
-        yield from self.schedule(oracle)
+        for step in self.schedule(oracle):
+            yield step
+            if self.chance(self.vacuum_chance):
+                yield Step(JANITOR, "VACUUM")
 
     def in_collisions(self, oracle):
         """In each round, others write until one waits for a transaction. Free schedules do that too rarely."""
@@ -56,19 +63,20 @@ class Generator:
             holder = self.pick(*self.sessions.replace(GUEST, ""))
             yield Step(holder, "BEGIN")
             for _ in range(self.pick(1, 2, 2)):
-                action = self.weighted(change=6, lock=1, for_update=1, upsert=2, update=2, delete=2)
+                action = self.weighted(change=6, lock=1, for_update=1, upsert=2, update=2, delete=2, purge=2)
                 yield from (Step(holder, sql) for sql in action("t"))
             for _ in range(3):
                 if not oracle.waits:
                     name = self.pick(*self.sessions.replace(holder, ""))
                     start = self.pick([], [], [], ["BEGIN"], [REPEATABLE_READ])
-                    write = self.weighted(upsert=5, update=2, delete=2, insert=1, insert_select=2, merge=1)
+                    write = self.weighted(upsert=5, update=2, delete=2, purge=1, insert=1, insert_select=2, merge=1)
                     yield from (Step(name, sql) for sql in [*start, *write("t")])
             if self.chance(0.3):
                 yield from (Step(holder, sql) for sql in self.action(holder, in_transaction=True))
             yield Step(holder, "COMMIT" if self.chance(0.85) else "ROLLBACK")
             yield from (Step(name, "COMMIT") for name in sorted(oracle.transactions))
             yield Step(self.pick(*self.sessions), "SELECT * FROM t")
+            yield from (Step(self.pick(*self.sessions), sql) for sql in self.find("t"))
 
     def freely(self, oracle):
         programs = {name: self.program(name, oracle) for name in self.sessions}
@@ -85,6 +93,10 @@ class Generator:
         for number, table in enumerate(sorted(set(self.tables))):
             rows = ", ".join(f"({key}, {key}, {10 * key + number})" for key in (1, 2, 3))
             yield f"CREATE TABLE {table} ({self.shape}); INSERT INTO {table} VALUES {rows}"
+            for batch in BATCHES * self.has_batches:
+                yield f"INSERT INTO {table} VALUES {', '.join(f'({key}, {key}, {key % 3 * 10})' for key in batch)}"
+            if self.chance(0.5):
+                yield from self.index(table)
         if self.has_lookup or (self.has_guest and self.chance(0.3)):
             yield from self.policy("t")
 
@@ -102,6 +114,7 @@ class Generator:
 
     def action(self, name, in_transaction):
         weights = {"query": 2, "insert": 2, "upsert": 4, "update": 4, "delete": 2, "insert_select": 1, "merge": 0.5}
+        weights |= {"find": 2, "purge": 1.5}
         weights["change_lookup"] = (8 if name == GUEST else 1) * self.has_lookup
         if name != GUEST:
             weights["change"] = 5 if in_transaction else 1
@@ -114,6 +127,9 @@ class Generator:
 
     def key(self):
         return self.pick(1, 1, 1, 2, 2, 3, 4)
+
+    def any_key(self):
+        return self.pick(*self.pick(*BATCHES)) if self.has_batches and self.chance(0.6) else self.key()
 
     def value(self):
         return self.random.randrange(50)
@@ -137,6 +153,12 @@ class Generator:
 
     def query(self, table):
         yield f"SELECT {self.pick('*', '*', 'count(*), sum(v)')} FROM {table}"
+
+    def find(self, table):
+        """A query that an index can answer."""
+        column = self.pick("id", "k", "v")
+        one, other = (self.pick(0, 10, 11, 20, 30) if column == "v" else self.any_key() for _ in range(2))
+        yield f"SELECT * FROM {table} WHERE {column} {self.pick(f'= {one}', f'IN ({one}, {other})')}"
 
     def insert(self, table):
         yield f"INSERT INTO {table} {self.values(self.pick(['id'], ['k'], ['id', 'k'], []))}{self.returning()}"
@@ -166,6 +188,12 @@ class Generator:
     def delete(self, table):
         yield f"DELETE FROM {table} WHERE {self.condition()}{self.returning()}"
 
+    def purge(self, table):
+        """A DELETE that may name spans."""
+        low, high = sorted([self.any_key(), self.any_key()])
+        ranges = f"id <= {max(high, 3)}", f"id >= {low}", f"id BETWEEN {low} AND {high + 2}", f"id <> {low}"
+        yield f"DELETE FROM {table}{self.pick('', *(f' WHERE {it}' for it in ranges))}"
+
     def merge(self, table):
         yield (
             f"MERGE INTO {table} USING (SELECT {self.key()} AS n) AS s ON id = n "
@@ -189,7 +217,7 @@ class Generator:
         yield f"SELECT pg_{function}($space, {self.pick(1, 1, 2)})"
 
     def change(self, table):
-        weights = {"add_column": 4, "convert": 1, "constraint": 1, "truncate": 0.5, "rebuild": 1}
+        weights = {"add_column": 4, "convert": 1, "constraint": 1, "truncate": 1, "rebuild": 1, "index": 2}
         weights |= {"swap": 4 * ("u" in self.tables), "reverse": len(self.reversals)}
         weights |= {"policy": 4 * self.has_guest, "revoke": 2 * self.has_guest}
         return self.weighted(**weights)(table)
@@ -212,6 +240,13 @@ class Generator:
         rules = [f"CHECK (v < {30 + self.value()})"] + ["UNIQUE (k)"] * (self.shape == SHAPES[0])
         yield f"ALTER TABLE {table} ADD CONSTRAINT {name} {self.pick(*rules)}"
         self.reversals.append([f"ALTER TABLE {table} DROP CONSTRAINT {name}"])
+
+    def index(self, table):
+        # With the table in the name, DROP INDEX has a target. A swap would make that the wrong one.
+        name = f'"{table} {next(self.numbers)}"'
+        yield f"CREATE INDEX {name} ON {table} ({self.pick('id', 'k', 'v', 'v')})"
+        if "u" not in self.tables:
+            self.reversals.append([f"DROP INDEX {name}"])
 
     def truncate(self, table):
         yield f"TRUNCATE {table}"

@@ -56,6 +56,14 @@ class History(Timeline):
         self.do(f"DELETE FROM t WHERE id = {1 + n % 5}")
         self.state.rows.pop(1 + n % 5, None)
 
+    @operation(2)
+    def purge(self, n):
+        """Fills the table first, so that the DELETE may name spans."""
+        self.do(f"INSERT INTO t (id, v) SELECT range, {n} FROM range(1, 9) ON CONFLICT (id) DO NOTHING")
+        self.do(f"DELETE FROM t WHERE id BETWEEN 1 AND {3 + n % 6}")
+        rows = dict.fromkeys(range(1, 9), n) | self.state.rows
+        self.state.rows = {key: value for key, value in rows.items() if not 1 <= key <= 3 + n % 6}
+
     @operation(1)
     def add_column(self, n):
         self.do(f"ALTER TABLE t ADD {self.new_name()} timestamp{' DEFAULT now()' * (n % 2)}")

@@ -10,13 +10,14 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 
-def server_options(description):
+def server_options(description, eager="none"):
     parser = argparse.ArgumentParser(description=description)
     add = parser.add_argument
     add("program", type=Path)
     add("--jobs", type=int, default=8, help="how many scripts run at once")
     add("--base-port", default=os.environ.get("DRIVERS_BASE_PORT", "17080"), help="uses this plus 400 to 430")
     add("--workers", type=int, default=3, help="1 takes less CPU time")
+    add("--eager", choices=["none", "some", "all"], default=eager, help="which processes treat tiny tables as large")
     return parser
 
 
@@ -32,7 +33,7 @@ def launch(options):
 
     with (
         TemporaryDirectory() as folder,
-        Testbed(Path(folder), options.workers) as testbed,
+        Testbed(Path(folder), options.workers, options.eager) as testbed,
         fast_postgres(Path(folder)) as postgres,
     ):
         yield testbed, postgres

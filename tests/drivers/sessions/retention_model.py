@@ -8,7 +8,7 @@ import time
 from dataclasses import dataclass, field
 
 from timeline import Timeline, operation
-from workspace import PATIENCE
+from workspace import JANITOR, PATIENCE
 
 SHORT, LONG = "2 seconds", "100 years"
 
@@ -54,11 +54,14 @@ class Retention(Timeline):
 
     @operation(8)
     def insert(self, n):
-        (name, table), key, days = self.target(n), next(self.numbers), [-1, 0, 0, 0, 1][n % 5]
-        self.do(f"INSERT INTO {name} VALUES ({key}, {n}, now() + INTERVAL '{days} days')")
-        table.rows[key] = n
+        (name, table), days = self.target(n), [-1, 0, 0, 0, 1][n % 5]
+        # Several rows that expire together may be deleted as a span.
+        keys = [next(self.numbers) for _ in range([1, 1, 5][n % 3])]
+        rows = (f"({key}, {n}, now() + INTERVAL '{days} days')" for key in keys)
+        self.do(f"INSERT INTO {name} VALUES {', '.join(rows)}")
+        table.rows |= dict.fromkeys(keys, n)
         if days <= 0:
-            table.aging.add(key)
+            table.aging.update(keys)
 
     @operation(4)
     def update(self, n):
@@ -77,6 +80,10 @@ class Retention(Timeline):
         name, table = self.target(n)
         table.retention = LONG if table.retention == SHORT else SHORT
         self.do(f"ALTER TABLE {name} SET (retention = '{table.retention}')")
+
+    @operation(1)
+    def vacuum(self, _):
+        self.do("VACUUM", JANITOR)
 
     @operation(0.3)
     def convert(self, n):

@@ -21,6 +21,7 @@ KINDS = {
     "write": r"INSERT|UPDATE|DELETE|MERGE",
     "access": r"GRANT|REVOKE|\w+ POLICY|.* ROW LEVEL SECURITY",
     "ddl": r"ALTER|CREATE|DROP|TRUNCATE",
+    "vacuum": r"VACUUM",
 }
 
 

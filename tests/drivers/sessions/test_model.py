@@ -2,7 +2,13 @@
 
 import pytest
 from campaign import Campaign
-from testbed import fast_postgres
+from testbed import Testbed, fast_postgres
+
+
+@pytest.fixture(scope="module")
+def testbed(tmp_path_factory):
+    with Testbed(tmp_path_factory.mktemp("sessions"), eager="some") as testbed:
+        yield testbed
 
 
 @pytest.fixture(scope="module")
@@ -22,5 +28,5 @@ def test_interleavings_equal_postgresql(campaign):
 
 
 def test_timelines_equal_their_models(campaign):
-    campaign.timelines(range(1, 5), episodes=1)
+    campaign.timelines(range(1, 7), episodes=1)
     assert not campaign.failed

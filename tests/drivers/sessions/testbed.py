@@ -7,12 +7,16 @@ from servers import RAFTDUCK, Cluster, Postgres, call, eventually
 
 # Enough for commits across partitions. More would make each statement dearer.
 PARTITIONS = 2
+# With these, tiny tables have indexes and hidden spans too.
+EAGER_FLAGS = {"worker": "--compaction=eager", "control": "--spans-from=2"}
 
 
 class Testbed(ExitStack):
-    def __init__(self, folder, workers=3):
+    """`eager` says which processes have `EAGER_FLAGS`: none, all, or some, which is every other from the first."""
+
+    def __init__(self, folder, workers=3, eager="none"):
         super().__init__()
-        self.folder, self.workers, self.kills = folder, workers, 0
+        self.folder, self.workers, self.eager, self.kills = folder, workers, eager, 0
         self.layout = [f"--partitions={PARTITIONS}", f"--replication={min(workers, 3)}"]
 
     def __enter__(self):
@@ -28,10 +32,13 @@ class Testbed(ExitStack):
         data = self.folder / "cluster"
         data.mkdir()
         flags = [f"--location=backups={self.folder}/backups", "--keep-dropped=1s"]
-        self.cluster = Cluster(self, data, flags, bootstrap=self.layout, workers=self.workers)
+        self.cluster = Cluster(self, data, flags, bootstrap=self.layout, workers=self.workers, own_flags=self.own_flags)
         self.partitions = PARTITIONS
         self.ports = [gateway.port + 5 for gateway in self.cluster.gateways]
         self.await_gateways("FROM raftduck.transactions")
+
+    def own_flags(self, role, number):
+        return [EAGER_FLAGS[role]] * {"none": False, "some": number % 2 == 0, "all": True}[self.eager]
 
     def sql(self, statement):
         return self.cluster.sql(statement)

@@ -13,6 +13,8 @@ from servers import SECRET, eventually
 
 # The session of a user who owns nothing, and so is subject to grants and policies.
 GUEST = "g"
+# An admin's session for VACUUM.
+JANITOR = "janitor"
 # Seconds after which a statement counts as hung.
 TIMEOUT = 120
 # Seconds that a wait may take to be listed, or to end. Only faults use them up, so fewer find faults sooner.
@@ -114,7 +116,8 @@ class Workspace(dict):
             COMMIT""")
 
     def __missing__(self, name):
-        user = {GUEST: self.guest, "guest's monitor": self.guest, "admin": "admin"}.get(name, self.owner)
+        users = {GUEST: self.guest, "guest's monitor": self.guest, "admin": "admin", JANITOR: "admin"}
+        user = users.get(name, self.owner)
         self[name] = Session(self.server.ports[-1 if name in ("b", "d", GUEST) else 0], user, self.schema)
         return self[name]
 
