@@ -14,6 +14,9 @@ EAGER_FLAGS = {"worker": "--compaction=eager", "control": "--spans-from=2"}
 class Testbed(ExitStack):
     """`eager` says which processes have `EAGER_FLAGS`: none, all, or some, which is every other from the first."""
 
+    # Despite its name, pytest must not collect it.
+    __test__ = False
+
     def __init__(self, folder, workers=3, eager="none"):
         super().__init__()
         self.folder, self.workers, self.eager, self.kills = folder, workers, eager, 0
