@@ -23,7 +23,7 @@ pub(crate) enum BenchCommand {
     Mixed(On<BenchOptions>),
     /// Upserts in batches of 10,000 into a table with a primary key, and an UPDATE of all its rows.
     Changes(On<BenchOptions>),
-    /// The file's size under a retention, one user's rows with a sort key, and a DELETE of the older half.
+    /// Lookups, keys, large deletions and the volumes' size at two sizes of a table; a retention; a sort key.
     Storage(On<BenchOptions>),
     /// A query of a materialized view beside the same query of its source, after inserts and deletes.
     Rollup(On<BenchOptions>),

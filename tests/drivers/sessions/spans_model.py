@@ -125,6 +125,12 @@ class Spans(Timeline):
         last = self.cut(n)
         self.delete(f"id <= {last}", lambda key, _: key <= last)
 
+    @operation(2)
+    def delete_around_nulls(self, n):
+        """Rows for which the condition is NULL stay."""
+        last = self.cut(n)
+        self.delete(f"id <= {last} AND nullif(id % 7, 0) > 0", lambda key, _: key <= last and key % 7)
+
     @operation(3)
     def delete_range(self, n):
         first = self.cut(n) - 3

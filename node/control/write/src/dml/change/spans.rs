@@ -31,6 +31,7 @@ const MIN_SPAN_ROWS: u32 = 1_024;
 /// The entries that are still to be written. Each round has at most one for each partition, so that row groups which
 /// partitions share become empty together.
 type Rounds = VecDeque<Vec<(PartitionId, RowIds)>>;
+type RowCounts = BTreeMap<PartitionId, u64>;
 
 impl Search<'_> {
     /// The parts of each round. After an error there are none: the search for the remaining rows then finds them all,
@@ -52,40 +53,52 @@ impl Search<'_> {
     async fn find_rounds(&self) -> Result<Rounds, StatementError> {
         // The same number of rows means the same rows only where no open transaction has added any.
         let settled = settled_index(self.work, &self.table).await?.unwrap_or(u64::MAX);
-        let select = format!("SELECT _part, min(_idx), max(_idx), count(*), count(*) {} AND", self.rows(0, settled));
-        let matches = self.blocks(&select, "GROUP BY _part").await?;
-        if matches.iter().map(|block| block.rows).sum::<u64>() < self.work.control.limits.min_span_rows {
+        let select =
+            format!("SELECT coalesce(min(_idx), 0), coalesce(max(_idx), 0), count(*) {} AND", self.rows(0, settled));
+        let [first, last, matches] = self.numbers(&self.around_condition(&select, "")).await?.pop().unwrap_or_default();
+        let least = self.work.control.limits.min_span_rows;
+        if matches < least.max(1) {
             return Ok(Rounds::new());
         }
-        let first = matches.iter().map(|block| block.first).min().unwrap_or_default();
-        let last = matches.iter().map(|block| block.last).max().unwrap_or_default();
         if !self.view.meta.has(Feature::HiddenSpans) {
             return Ok(rounds(&self.mixed_blocks(first, last).await?));
         }
         // All partitions begin with the same span, so that one comparison hides it.
-        let (mut start, mut end, mut mixed) = (0, last, Vec::new());
-        if self.head.filter.is_some() {
-            let (before, kept) = tokio::try_join!(self.last_before(first), self.first_kept(first, last))?;
-            (start, end) = (before.map_or(0, |before| before + 1), kept.map_or(last, |kept| kept.saturating_sub(1)));
-            if let Some(kept) = kept {
-                mixed = self.mixed_blocks(kept, last).await?;
-            }
-        }
-        let are_many = mixed.iter().map(|block| block.matching).sum::<u64>() >= self.work.control.limits.min_span_rows;
+        let (before, (end, rows)) = tokio::try_join!(self.last_before(first), self.leading_matches(first, last))?;
+        let mixed = if end <= last { self.mixed_blocks(end, last).await? } else { Vec::new() };
+        let are_many = mixed.iter().map(|block| block.matching).sum::<u64>() >= least;
         let mut rounds = if are_many { rounds(&mixed) } else { Rounds::new() };
-        if first <= end {
-            rounds.push_front(self.common_span(start..=end, &matches, &mixed));
+        if first < end {
+            rounds.push_front(self.common_span(before.map_or(0, |before| before + 1)..=end - 1, rows));
         }
         Ok(rounds)
     }
 
-    /// The entries for a span in which all rows match. `later` has the matches after it. If rows were deleted between the
-    /// two counts, its number is too high, which is a conflict.
-    fn common_span(&self, span: RangeInclusive<u64>, matches: &[Block], later: &[Block]) -> Vec<(PartitionId, RowIds)> {
-        let mut rows = BTreeMap::from_iter(matches.iter().map(|block| (block.partition, block.rows)));
-        for block in later {
-            rows.entry(block.partition).and_modify(|rows| *rows = rows.saturating_sub(block.matching));
+    /// The `_idx` before which all rows in this range match, and how many these are in each partition.
+    async fn leading_matches(&self, first: u64, last: u64) -> Result<(u64, RowCounts), StatementError> {
+        if self.head.filter.is_none() {
+            return Ok((last + 1, self.count_rows(first, last + 1).await?));
         }
+        // With NOT, the statistics of row groups answer. But it overlooks rows for which the condition is NULL.
+        let end = self.first_with(first, last, "NOT", "").await?;
+        let rows = self.count_rows(first, end).await?;
+        let select = format!("SELECT count(*) {} AND", self.rows(first, end.saturating_sub(1)));
+        // Settled rows only get fewer. So if as many match later, all of them did.
+        if self.numbers(&self.around_condition(&select, "")).await? == [[rows.values().sum::<u64>()]] {
+            return Ok((end, rows));
+        }
+        let end = self.first_with(first, last, "", "IS NOT TRUE").await?;
+        Ok((end, self.count_rows(first, end).await?))
+    }
+
+    async fn count_rows(&self, first: u64, end: u64) -> Result<RowCounts, StatementError> {
+        let mut sql = self.with_clause();
+        sql.push(&format!("SELECT _part, count(*) {} GROUP BY _part", self.rows(first, end.saturating_sub(1))));
+        Ok(self.numbers(&sql).await?.into_iter().map(|[part, rows]| (PartitionId(part as u32), rows)).collect())
+    }
+
+    /// The entries for a span in which all rows match.
+    fn common_span(&self, span: RangeInclusive<u64>, mut rows: RowCounts) -> Vec<(PartitionId, RowIds)> {
         let has_floor = *span.start() == 0 && !self.table.is_replicated();
         for partition in self.view.meta.partitioning().filter(|_| has_floor).iter().flat_map(|map| map.partitions()) {
             rows.entry(partition).or_default();
@@ -113,14 +126,14 @@ impl Search<'_> {
         Ok(self.numbers(&sql).await?.pop().map(|[index]| index))
     }
 
-    /// The lowest `_idx` of a row in this range that does not match.
-    async fn first_kept(&self, first: u64, last: u64) -> Result<Option<u64>, StatementError> {
-        let select = format!("SELECT _idx {} AND", self.rows(first, last));
-        let sql = self.around_condition(&select, "IS NOT TRUE ORDER BY _idx LIMIT 1");
-        Ok(self.numbers(&sql).await?.pop().map(|[index]| index))
+    /// The lowest `_idx` of a row in this range that meets the condition between these words, or else the range's end.
+    async fn first_with(&self, first: u64, last: u64, before: &str, after: &str) -> Result<u64, StatementError> {
+        let select = format!("SELECT _idx {} AND {before}", self.rows(first, last));
+        let sql = self.around_condition(&select, &format!("{after} ORDER BY _idx LIMIT 1"));
+        Ok(self.numbers(&sql).await?.pop().map_or(last + 1, |[index]| index))
     }
 
-    /// All rows in this range.
+    /// All rows in this range, in order.
     async fn mixed_blocks(&self, first: u64, last: u64) -> Result<Vec<Block>, StatementError> {
         let select = format!(
             "SELECT _part, min(_idx), max(_idx), sum(n)::BIGINT, sum(matching)::BIGINT FROM (
@@ -131,11 +144,6 @@ impl Search<'_> {
             "THEN true END) AS matching {} GROUP BY _part, _idx)) GROUP BY _part, block",
             self.rows(first, last)
         );
-        self.blocks(&select, &rest).await
-    }
-
-    /// Runs the query that has the statement's condition between these texts. Returns its blocks in order.
-    async fn blocks(&self, before: &str, after: &str) -> Result<Vec<Block>, StatementError> {
         let block = |[partition, first, last, rows, matching]: [u64; 5]| Block {
             partition: PartitionId(partition as u32),
             first,
@@ -144,11 +152,12 @@ impl Search<'_> {
             matching,
         };
         let mut blocks =
-            Vec::from_iter(self.numbers(&self.around_condition(before, after)).await?.into_iter().map(block));
+            Vec::from_iter(self.numbers(&self.around_condition(&select, &rest)).await?.into_iter().map(block));
         blocks.sort_unstable_by_key(|block| (block.partition, block.first));
         Ok(blocks)
     }
 
+    /// The query that has the statement's condition between these texts.
     fn around_condition(&self, before: &str, after: &str) -> SplicedSql {
         let mut sql = self.with_clause();
         sql.push(before).push(" (");
