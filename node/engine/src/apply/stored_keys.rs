@@ -15,8 +15,8 @@ use raftduck_model::{PartitionId, Slot, Stamp, Table};
 
 use crate::apply::catalog::physical_column;
 use crate::apply::conflicts::RowId;
-use crate::index::MAX_KEYS;
 use crate::index::key_set::KeySet;
+use crate::index::probe::MAX_KEYS;
 use crate::past;
 use crate::scan::Scan;
 use crate::store::shared::Shared;

@@ -10,8 +10,9 @@ use raftduck_model::lookup::{Lookup, Values};
 use raftduck_model::{PartitionId, SchemaVersion, Table};
 
 use super::spec::QuerySpec;
+use crate::index::Index;
 use crate::index::key_set::KeySet;
-use crate::index::{Index, MAX_KEYS, Probe};
+use crate::index::probe::{MAX_KEYS, Probe};
 use crate::scan::Scan;
 use crate::store::shared::Shared;
 

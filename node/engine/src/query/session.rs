@@ -25,7 +25,7 @@ use crate::query::views::Views;
 /// Tables that were sent with earlier queries may take this fraction of one query's memory: a fourth.
 const GIVEN_FRACTION: u64 = 4;
 
-/// For the tables at these places, what an index has found: see [`crate::index::Probe::conditions`].
+/// For the tables at these places, what an index has found: see [`crate::index::probe::Probe::conditions`].
 pub(super) type IndexedRows = BTreeMap<usize, Vec<String>>;
 
 /// A DuckDB connection with its views. It has no transaction while it is idle.
