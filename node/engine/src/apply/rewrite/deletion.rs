@@ -151,7 +151,7 @@ impl Deletion {
     pub(super) fn earlier_deletions(&self, connection: &Connection, since: Stamp) -> Result<Vec<u64>, Fault> {
         let since = since.row_index(Slot::NONE);
         let Some(deleted) = self.stored.deleted(since) else { return Ok(Vec::new()) };
-        let rows = self.joined(&format!("({})", deleted.select("*"))).filter(self.filter(Kind::Rows, None));
+        let rows = self.joined(&deleted.to_string()).filter(self.filter(Kind::Rows, None));
         let sql = rows.filter(format!("_del >= {since}")).select("DISTINCT _del");
         self.with_listed(|| connection.prepare(&sql)?.query_map([], |row| row.get(0))?.collect())
     }
