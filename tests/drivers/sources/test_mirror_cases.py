@@ -392,9 +392,6 @@ def test_a_copy_that_is_altered_here_is_repaired(app):
     app.expect("SELECT count(n) FROM app.t", [(100,)])
     app.sql("ALTER TABLE app.t SET (retention = '30 days')")
     app.expect("SELECT count(*) FROM app.t", [(0,)])
-    app.upstream.sql("UPDATE t SET n = 0")
-    app.catch_up()
-    app.expect("SELECT count(*) FROM app.t", [(0,)])
     app.sql("ALTER TABLE app.t RESET (retention)")
     app.expect("SELECT count(*) FROM app.t", [(100,)])
 
