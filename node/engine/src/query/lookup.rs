@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use duckdb::Connection;
 use raftduck_duckdb::sql::{check_one_select, quoted};
 use raftduck_duckdb::{Fault, Operator};
-use raftduck_model::ident::literal;
+use raftduck_model::ident::{literal, mentions};
 use raftduck_model::lookup::{Lookup, Values};
 use raftduck_model::{PartitionId, SchemaVersion, Table};
 
@@ -57,11 +57,10 @@ pub(super) fn probe(shared: &Shared, connection: &Connection, spec: &QuerySpec, 
 
 /// A quick test that spares most statements the parsing.
 fn may_compare(sql: &str, table: &Table, index: &Index) -> bool {
-    let has = |word: &str| sql.as_bytes().windows(word.len().max(1)).any(|it| it.eq_ignore_ascii_case(word.as_bytes()));
     let mut names = index.key.iter().map(|id| Some(&table.columns[table.position_of(*id)?].name));
     sql.len() <= MAX_SQL_BYTES
-        && ["where", "join"].into_iter().any(has)
-        && names.all(|name| name.is_some_and(|it| has(it)))
+        && ["where", "join"].into_iter().any(|word| mentions(sql, word))
+        && names.all(|name| name.is_some_and(|it| !it.is_empty() && mentions(sql, it)))
 }
 
 fn find(shared: &Shared, connection: &Connection, spec: &QuerySpec) -> Vec<Lookup> {
