@@ -25,6 +25,9 @@ pub struct BenchOptions {
     /// Draws latency against load for each kind of small request into this file.
     #[arg(long, value_name = "FILE.svg")]
     pub chart: Option<PathBuf>,
+    /// `storage` also measures the ClickHouse server with this HTTP address, in a table raftduck_bench_traces.
+    #[arg(long, value_name = "URL")]
+    pub clickhouse: Option<String>,
 }
 
 #[derive(Args, Debug)]

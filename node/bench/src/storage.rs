@@ -1,6 +1,8 @@
 //! Measures what a sort key and a retention give: one user's rows, a DELETE of old rows, and the size of the file.
 
+mod clickhouse;
 mod large;
+mod traces;
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -60,12 +60,7 @@ pub(crate) fn register(connection: &Connection) -> Result<(), Fault> {
 /// [`Fault::Statement`] only if the rows cannot be converted. If DuckDB refuses them, this store's file is not as its
 /// catalog says, and another replica would accept them.
 pub fn append(connection: &Connection, table: &str, batch: &RecordBatch) -> Result<(), Fault> {
-    append_all(connection, table, slice::from_ref(batch))
-}
-
-/// Like [`append`], for batches with one schema.
-pub fn append_all(connection: &Connection, table: &str, batches: &[RecordBatch]) -> Result<(), Fault> {
-    append_selected(connection, table, &format!("FROM {FUNCTION}()"), batches)
+    append_selected(connection, table, &format!("FROM {FUNCTION}()"), slice::from_ref(batch))
 }
 
 /// Like [`append`], for the result of a SELECT that reads the batches from [`FUNCTION`].

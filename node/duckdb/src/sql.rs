@@ -29,6 +29,11 @@ pub fn check_one_select(connection: &Connection, sql: &str) -> Result<String, Qu
     }
 }
 
+/// The text of a syntax tree.
+pub fn unparse(connection: &Connection, tree: &str) -> Result<String, Fault> {
+    Ok(connection.query_row("SELECT json_deserialize_sql(?::VARCHAR::JSON)", [tree], |row| row.get(0))?)
+}
+
 /// Creates empty temporary tables, for a DuckDB that does not have the physical ones.
 pub(crate) fn create_empty(connection: &Connection, tables: &[Table]) -> Result<(), Fault> {
     for table in tables {

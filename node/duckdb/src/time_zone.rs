@@ -13,6 +13,11 @@ pub fn in_time_zone(sql: &str, zone: &str) -> String {
     if zone == "UTC" && !sql.starts_with(HINT) { sql.to_owned() } else { format!("{HINT}{zone} */ {sql}") }
 }
 
+/// The time zone that a query asks for. `None` is UTC.
+pub fn zone_of(sql: &str) -> Option<&str> {
+    sql.strip_prefix(HINT).and_then(|rest| rest.split_once(" */")).map(|(zone, _)| zone)
+}
+
 /// The time zone that is set on a connection. `None` is UTC, with which all begin.
 #[derive(Default)]
 pub struct ConnectionZone(Option<String>);
@@ -20,7 +25,7 @@ pub struct ConnectionZone(Option<String>);
 impl ConnectionZone {
     /// Sets the zone that a query asks for.
     pub fn follow(&mut self, connection: &Connection, sql: &str) -> Result<(), duckdb::Error> {
-        let zone = sql.strip_prefix(HINT).and_then(|rest| rest.split_once(" */")).map(|(zone, _)| zone);
+        let zone = zone_of(sql);
         if zone != self.0.as_deref() {
             connection
                 .execute_batch(&format!("SET SESSION TimeZone = '{}'", zone.unwrap_or("UTC").replace('\'', "''")))?;

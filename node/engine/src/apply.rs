@@ -18,6 +18,7 @@ pub(crate) mod decode;
 pub(crate) mod divide;
 pub(crate) mod entry;
 mod expired_spans;
+mod expressions;
 pub(crate) mod failed_entries;
 mod gather;
 pub(crate) mod hidden;
@@ -25,6 +26,7 @@ mod indexing;
 mod install;
 pub(crate) mod journal;
 pub(crate) mod keys;
+mod moves;
 pub(crate) mod padding;
 pub(crate) mod plan;
 mod prune;
@@ -59,6 +61,7 @@ use crate::apply::decode::Action;
 use crate::apply::divide::Division;
 use crate::apply::entry::ApplyBatch;
 use crate::apply::expired_spans::ExpiredSpans;
+use crate::apply::expressions::Expressions;
 use crate::apply::indexing::Indexer;
 use crate::apply::plan::DecodedEntry;
 use crate::apply::prune::ReplacedValues;
@@ -114,6 +117,7 @@ pub(crate) struct Applier {
     removals: Removals,
     expired_spans: ExpiredSpans,
     indexer: Indexer,
+    expressions: Expressions,
     vacuum: Vacuum,
     divisions: BTreeMap<PartitionId, Division>,
     compactor: Compactor,
@@ -142,6 +146,7 @@ impl Applier {
             removals,
             expired_spans: ExpiredSpans::default(),
             indexer: Indexer::default(),
+            expressions: Expressions::default(),
             vacuum: Vacuum::default(),
             divisions: BTreeMap::new(),
             compactor,

@@ -4,7 +4,9 @@
 
 mod bloom;
 pub(crate) mod key_set;
+mod pack;
 pub(crate) mod probe;
+mod segment;
 pub(crate) mod segments;
 
 use std::collections::BTreeMap;
@@ -19,6 +21,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::segments::Segments;
 use crate::apply::catalog::physical_column;
+use crate::expression_columns::{ExpressionColumn, ExpressionColumns};
 use crate::store::layout::IndexKeys;
 
 const FOLDER: &str = "indexes";
@@ -37,17 +40,26 @@ pub(crate) struct Index {
     pub key: Vec<ColumnId>,
     /// The physical names of these columns.
     pub columns: Vec<String>,
+    /// If it is about this value of its one column.
+    pub expression: Option<ExpressionColumn>,
 }
 
 impl Index {
     /// None if the physical table lacks a column.
-    fn of(physical: &Table, key: &[ColumnId]) -> Option<Self> {
+    fn of(physical: &Table, key: &[ColumnId], expression: Option<&ExpressionColumn>) -> Option<Self> {
         let positions: Vec<usize> = key.iter().map(|id| physical.position_of(*id)).collect::<Option<_>>()?;
         let columns = Vec::from_iter(positions.iter().map(|place| physical_column(physical, *place)));
         let kinds = Vec::from_iter(positions.iter().map(|place| physical.columns[*place].kind.to_string()));
         let (build, revised) = (raftduck_duckdb::library_version(), physical.last_revised().0);
-        let signature = xxh3_64(format!("{build} {revised} {columns:?} {kinds:?}").as_bytes());
-        Some(Self { id: IndexId { table: physical.id, signature }, key: key.to_vec(), columns })
+        let sql = expression.map_or("", ExpressionColumn::sql);
+        let signature = xxh3_64(format!("{build} {revised} {columns:?} {kinds:?}{sql}").as_bytes());
+        let id = IndexId { table: physical.id, signature };
+        Some(Self { id, key: key.to_vec(), columns, expression: expression.cloned() })
+    }
+
+    /// The SQL for what is hashed.
+    pub(crate) fn values(&self) -> Vec<String> {
+        self.expression.as_ref().map_or_else(|| self.columns.clone(), |it| vec![format!("TRY({})", it.sql())])
     }
 }
 
@@ -74,15 +86,18 @@ impl Indexes {
         Ok(Self { folder, wanted: Mutex::default(), built: Mutex::new(built) })
     }
 
-    /// Those that a physical table should have.
-    pub(crate) fn of(&self, physical: &Table) -> Vec<Index> {
+    /// Those that a physical table with these expressions should have.
+    pub(crate) fn of(&self, physical: &Table, expressions: &ExpressionColumns) -> Vec<Index> {
         let wanted = Arc::clone(&self.wanted.lock());
-        wanted.get(&physical.id).into_iter().flatten().filter_map(|key| Index::of(physical, key)).collect()
+        let keys = wanted.get(&physical.id).into_iter().flat_map(|indexes| &indexes.keys);
+        let texts = expressions.0.iter().filter(|column| !column.is_json());
+        let of_texts = texts.filter_map(|column| Index::of(physical, &[column.source()?], Some(column)));
+        keys.filter_map(|key| Index::of(physical, key, None)).chain(of_texts).collect()
     }
 
     pub(crate) fn get(&self, id: IndexId, part: PartitionId) -> Arc<Segments> {
         let built = self.built.lock().get(&(id, part)).cloned();
-        built.unwrap_or_else(|| Arc::new(Segments::new(self.path(id, part), Vec::new())))
+        built.unwrap_or_else(|| Arc::new(Segments::empty(self.path(id, part))))
     }
 
     pub(crate) fn set(&self, id: IndexId, part: PartitionId, segments: Segments) {

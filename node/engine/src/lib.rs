@@ -6,6 +6,7 @@
 mod apply;
 mod checkpoint;
 mod error;
+mod expression_columns;
 mod index;
 pub mod past;
 mod query;
@@ -32,7 +33,7 @@ pub use snapshot::{ExportError, Exported, InstallError};
 pub use store::changed_keys::KeyCopy;
 pub use store::damage::Damage;
 pub use store::inspect::{StoreContents, inspect};
-pub use store::layout::{Compaction, IndexKeys, SortKeys};
+pub use store::layout::{Compaction, IndexKeys, SortKeys, TableIndexes};
 pub use store::opening::OpenError;
 pub use store::options::{HaltHook, MAX_GATHER_BYTES, StoreOptions};
 pub use store::size::TableSize;

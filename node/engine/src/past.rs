@@ -16,7 +16,7 @@ pub(crate) fn name(table: TableId) -> String {
 
 /// The SELECT list that makes rows of the physical table `t` those of its past table.
 pub(crate) fn columns(deleted_by: &str) -> String {
-    format!("t._part, t._idx, t._ord, {deleted_by}::UBIGINT AS _del, t.* EXCLUDE (_part, _idx, _ord)")
+    format!("t._part, t._idx, t._ord, {deleted_by}::UBIGINT AS _del, t.* SIMILAR TO 'c[0-9]+'")
 }
 
 /// Whether so many rows can be [moved](moving), which holds them in memory once more than a copy does.

@@ -6,6 +6,7 @@
 pub(crate) mod begin;
 mod buffered;
 mod changes;
+mod expressions;
 mod lookup;
 pub(crate) mod pinned;
 pub(crate) mod pool;
@@ -176,7 +177,7 @@ pub(crate) async fn start(
     let registered = running.register_of(spec.caller, deadline);
     let query = Arc::clone(&registered.0);
     let end_on_drop = EndOnDrop { running: &running, query: &query };
-    let admitted = Admitted { spec, registered, _slot: slot };
+    let mut admitted = Admitted { spec, registered, _slot: slot };
     // One more place than for rows, so that the reason for the end always fits.
     let (sender, mut messages) = mpsc::channel(MAX_WAITING_BATCHES + 1);
     let (sessions, unread_budget) = (Arc::clone(&slots.sessions), Arc::clone(&slots.unread_budget));
@@ -184,6 +185,7 @@ pub(crate) async fn start(
     slots.threads.run(move || {
         let query = Arc::clone(admitted.query());
         let output = ResultSender { sender, query, unread_budget, has_unreserved: Cell::new(false) };
+        expressions::rewrite(&shared, &connector, &mut admitted.spec);
         let started = begin::begin(&shared, &connector, &sessions, admitted.query(), &admitted.spec);
         let started = started.map_err(|fault| output.query.ended().map_or_else(|| fault.into(), end_error));
         let started = begin::check_current(&shared, &admitted.spec).and(started);

@@ -32,6 +32,7 @@ use raftduck_duckdb::allocation_limit::AllocationLimit;
 use raftduck_duckdb::instance::Connector;
 use raftduck_duckdb::nice::STATEMENT_STACK_BYTES;
 use raftduck_duckdb::running::RunningQueries;
+use raftduck_duckdb::sql::check_one_select;
 use raftduck_duckdb::{CreateError, Fault, QueryError};
 use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
 use raftduck_txn::Visibility;
@@ -365,6 +366,11 @@ impl Store {
     /// Sets which indexes are built. They too change without a new version.
     pub fn set_indexes(&self, keys: IndexKeys) {
         *self.0.shared.indexes.wanted.lock() = Arc::new(keys);
+    }
+
+    /// The syntax tree of a SELECT, as JSON.
+    pub fn parse(&self, sql: &str) -> Option<String> {
+        check_one_select(&self.connector().connect().ok()?, sql).ok()
     }
 
     /// Returns the free space in the file to the volume. Stores also do so by themselves, once that is half of it.

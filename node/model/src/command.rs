@@ -68,6 +68,7 @@ pub struct Command {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "commands are not kept in numbers")]
 pub enum CommandBody {
     Append(Append),
     /// Announces a table's version to the partition, before the first row of that version.

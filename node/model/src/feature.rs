@@ -90,6 +90,8 @@ pub enum Feature {
     HiddenSpans,
     /// Stores build filters for [`crate::Table::indexed_keys`], and take the call Vacuum.
     Indexes,
+    /// [`crate::Table::relaxations`].
+    Relaxations,
 }
 
 impl Feature {
@@ -129,7 +131,8 @@ impl Feature {
             | Self::ReleaseTables
             | Self::AbortRecords
             | Self::HiddenSpans
-            | Self::Indexes => 10,
+            | Self::Indexes
+            | Self::Relaxations => 10,
         }
     }
 

@@ -14,6 +14,7 @@ mod feature;
 pub mod hash;
 pub mod ident;
 pub mod ids;
+pub mod indexed_expression;
 pub mod inet;
 mod json;
 pub mod jsonb;

@@ -55,6 +55,9 @@ pub struct Table {
     /// up again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub renames: u64,
+    /// How often its retention was relaxed or removed. It then lacks rows that it would keep now.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub relaxations: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub time_travel: Option<TimeTravel>,
     /// Only for the stored result of a materialized view.

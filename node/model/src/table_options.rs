@@ -57,6 +57,15 @@ impl Table {
         is_time(&column.kind).then_some(Retention { column, age })
     }
 
+    /// Whether the retention of an earlier definition may have removed rows that this one keeps.
+    pub fn may_keep_more_than(&self, old: &Self) -> bool {
+        let rule = |table: &Self| {
+            let Retention { column, age } = table.retention()?;
+            Some((table.column_id(table.column(&column.name)?.0), age))
+        };
+        rule(old).is_some_and(|(column, age)| rule(self).is_none_or(|new| new.0 != column || new.1 > age))
+    }
+
     /// For how long the table can be read as it was.
     pub fn history_time(&self) -> Duration {
         self.options.get(HISTORY_OPTION).and_then(|text| parse_duration(text)).unwrap_or(DEFAULT_HISTORY)

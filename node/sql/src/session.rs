@@ -117,7 +117,10 @@ impl SessionStatement {
     }
 
     pub fn outlasts_session(&self) -> bool {
-        matches!(self, Self::KillTransaction(_) | Self::Vacuum | Self::Source { .. })
+        matches!(
+            self,
+            Self::KillTransaction(_) | Self::Vacuum | Self::Source { .. } | Self::Ignored { tag: "ANALYZE", .. }
+        )
     }
 
     /// The statement's name, as PostgreSQL reports it.

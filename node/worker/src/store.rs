@@ -1,11 +1,16 @@
 //! A store that belongs to a cluster: its replicas, its DuckDB and its volume's records.
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use raftduck_duckdb::{SpillFolder, spill_limit};
-use raftduck_engine::{OpenError, Store as Engine, StoreOptions};
+use raftduck_engine::{IndexKeys, OpenError, Store as Engine, StoreOptions, TableIndexes};
+use raftduck_model::Table;
+use raftduck_model::meta::Meta;
 use raftduck_replica::{Config, Member, MemberParts, Membership, Tcp};
+use raftduck_sql::indexed_expressions;
 use raftduck_wal::{OpenError as LogError, Options, RealDisk, Wal, abort_process};
 use raftduck_wire::http::Space;
 use tokio::sync::watch;
@@ -71,6 +76,7 @@ impl Store {
             gather_bytes: config.apply_bytes,
             compaction: config.compaction,
             find_lookups: raftduck_sql::lookups,
+            read_expressions: raftduck_sql::read_indexed_expressions,
             ..StoreOptions::new(config.memory_bytes, config.threads, spill, on_halt)
         };
         let rows = volume.subfolder(ROWS_FOLDER)?;
@@ -146,15 +152,28 @@ pub(crate) async fn follow_level(member: Arc<Member>, engine: Engine, records: R
     }
 }
 
+/// `trees` has the parsed expressions of the last call, which most changes of the catalog leave as they are.
+fn indexes(meta: &Meta, engine: &Engine, trees: &mut HashMap<String, String>) -> IndexKeys {
+    let (known, trees) = (std::mem::take(trees), RefCell::new(trees));
+    let parse = |sql: &str| {
+        let tree = known.get(sql).cloned().or_else(|| engine.parse(sql))?;
+        trees.borrow_mut().insert(sql.to_owned(), tree.clone());
+        Some(tree)
+    };
+    let of =
+        |table: &Table| TableIndexes { keys: table.indexed_keys(), expressions: indexed_expressions(table, &parse) };
+    meta.stored_tables().map(|table| (table.id, of(table))).collect()
+}
+
 /// Tells the engine which tables to compact, by which columns, and which indexes to build.
 pub(crate) async fn follow_layouts(member: Arc<Member>, engine: Engine) {
-    let mut meta = member.meta.clone();
+    let (mut meta, mut trees) = (member.meta.clone(), HashMap::new());
     loop {
         let now = meta.borrow_and_update().clone();
         // A replicated table has only one partition.
         let tables = now.stored_tables().filter(|table| !table.is_replicated() || !table.sort_key().is_empty());
         engine.set_sort_keys(tables.map(|table| (table.id, table.sort_key())).collect());
-        engine.set_indexes(now.stored_tables().map(|table| (table.id, table.indexed_keys())).collect());
+        engine.set_indexes(indexes(&now, &engine, &mut trees));
         if meta.changed().await.is_err() {
             return;
         }

@@ -16,11 +16,17 @@ from workspace import JANITOR
 
 TABLES = "t", "u"
 COLUMNS = "id", "v", "tag", "code", "day"
+# What is indexed and looked up: the columns, and an expression.
+KEYS = *COLUMNS, "upper(tag)"
 TOO_OLD = "72000"
 
 
 def row(key, value):
     return key, value, f"tag{key % 7}", UUID(int=key * 3**60), date(2020, 1, 1) + timedelta(key // 3)
+
+
+def key_of(row, place):
+    return (*row, row[2].upper())[place]
 
 
 def literals(values):
@@ -54,7 +60,7 @@ class Spans(Timeline):
             columns = f"id int{primary}, v int, tag text, code uuid{unique}, day date"
             self.do(f"CREATE TABLE {table} ({columns}) WITH (history = '1 day')")
             self.do(f"CREATE MATERIALIZED VIEW {table}_sums AS SELECT count(*) AS n, sum(v) AS total FROM {table}")
-        for n in 1, 2, 3:
+        for n in 1, 2, 3, 5:
             self.append(n)
             self.index(n)
         self.mark(0)
@@ -94,12 +100,12 @@ class Spans(Timeline):
 
     def expect_lookups(self, n, source, rows, session="b", errors=()):
         """Looks for present and deleted rows, by one value and by several."""
-        column, whole = n % len(COLUMNS), [row(*it) for it in rows.items()]
+        column, whole = n % len(KEYS), [row(*it) for it in rows.items()]
         keys = [1 + (n + step * 7) % self.last_key for step in range(4)]
-        values = [row(key, key % 10)[column] for key in keys]
+        values = [key_of(row(key, key % 10), column) for key in keys]
         for test, wanted in (f"= {literals(values[:1])}", values[:1]), (f"IN ({literals(values)})", values):
-            query = f"SELECT * FROM {source} WHERE {COLUMNS[column]} {test}"
-            self.expect(query, [it for it in whole if it[column] in wanted], session, errors)
+            query = f"SELECT * FROM {source} WHERE {KEYS[column]} {test}"
+            self.expect(query, [it for it in whole if key_of(it, column) in wanted], session, errors)
 
     @operation(4)
     def append(self, n):
@@ -179,8 +185,8 @@ class Spans(Timeline):
 
     @operation(2)
     def index(self, n):
-        column = COLUMNS[n % len(COLUMNS)]
-        name, exists = f"$table_by_{column}", column in self.state.indexed
+        column = KEYS[n % len(KEYS)]
+        name, exists = f"$table_by_{n % len(KEYS)}", column in self.state.indexed
         self.on_both(f"DROP INDEX {name}" if exists else f"CREATE INDEX {name} ON $table ({column})")
         self.state.indexed ^= {column}
         self.state.is_locked = True

@@ -396,6 +396,18 @@ def test_a_copy_that_is_altered_here_is_repaired(app):
     app.expect("SELECT count(*) FROM app.t", [(100,)])
 
 
+def test_a_change_of_a_copy_is_noticed_although_it_was_undone(app):
+    app.start(f"{PLAIN}; ALTER TABLE t ADD seen date DEFAULT '2001-01-01'")
+    with app.paused():
+        app.sql("ALTER TABLE app.t SET (retention = '30 days')")
+        app.expect("SELECT count(*) FROM app.t", [(0,)])
+        app.sql("ALTER TABLE app.t RESET (retention)")
+    app.expect("SELECT count(*) FROM app.t", [(100,)])
+    with app.paused():
+        app.sql("ALTER TABLE app.t DROP n; ALTER TABLE app.t ADD n int")
+    app.expect("SELECT count(n) FROM app.t", [(100,)])
+
+
 def test_a_name_that_is_taken_gets_the_oid(app):
     app.start(PLAIN)
     app.sql("CREATE TABLE app.late AS SELECT 'mine' AS whose")

@@ -14,6 +14,7 @@ mod copy;
 mod demo;
 mod durability;
 mod encryption;
+mod expression_indexes;
 mod flight;
 mod group_commit;
 mod history;

@@ -8,15 +8,16 @@ use futures::{StreamExt, TryStreamExt, stream};
 use raftduck_wire::http::{SqlRequest, media};
 use tokio::time::{interval, sleep};
 
-use super::{RUNS, Storage};
+use super::traces::{ROWS_PER_DAY, accounts, documents, older_half, traces, uuid};
+use super::{RUNS, Storage, clickhouse};
 use crate::settle::{metric, settle};
 use crate::{Target, median, print_goal, usage};
 
 const TRACES: &str = "(ts TIMESTAMP, tenant INTEGER, trace_id UUID, kind VARCHAR, amount BIGINT)";
-const TENANTS: u64 = 10_000;
-const ROWS_PER_DAY: u64 = 1_000_000;
 /// The table with a primary key has the so manyth part of the rows.
 const KEYED_PART: u64 = 5;
+/// So has the one with JSON.
+const JSON_PART: u64 = 10;
 const KEYS: u64 = 100;
 /// Two checkpoints fall into so many seconds.
 const TRICKLE_SECONDS: u64 = 65;
@@ -70,8 +71,7 @@ impl Storage<'_> {
         print_line!("  {:<28} {lookup:>8.1} ms", "a row by the index");
         let trickle = self.trickle(target).await?;
 
-        let delete =
-            |_| format!("DELETE FROM traces WHERE ts < make_timestamp({})", micros(rows / 2 + ROWS_PER_DAY / 7));
+        let delete = |_| format!("DELETE FROM traces WHERE ts < make_timestamp({})", older_half(rows));
         print_goal(
             self.compare("DELETE of the older half", 1, &delete).await? <= 3.0,
             "within 3 times one DuckDB's time",
@@ -90,6 +90,10 @@ impl Storage<'_> {
         self.shrink().await?;
         self.client.ddl("DROP TABLE traces PURGE").await?;
         let (new_keys, replaced_keys) = self.keys(target, rows / KEYED_PART).await?;
+        self.json(target, rows / JSON_PART).await?;
+        if let Some(url) = &self.bench.options.clickhouse {
+            clickhouse::measure(url, rows).await?;
+        }
         Ok(Figures { lookup, new_keys, replaced_keys, trickle })
     }
 
@@ -170,6 +174,24 @@ impl Storage<'_> {
         Ok((new, replaced))
     }
 
+    /// Groups by one field of seven, without and with an index on it.
+    async fn json(&self, target: &Target, rows: u64) -> anyhow::Result<()> {
+        self.client.ddl("CREATE TABLE documents (id BIGINT, props JSON) PARTITIONED BY (id)").await?;
+        self.load("documents", 0..rows, documents).await?;
+        settle(target).await?;
+        let groups = |run| format!("SELECT props->>'plan', sum(id + {run}) FROM documents GROUP BY 1");
+        let parsed = self.median(RUNS, &groups).await?;
+        self.client.ddl("CREATE INDEX ON documents ((props->>'plan'))").await?;
+        let began = Instant::now();
+        settle(target).await?;
+        let (seconds, stored) = (began.elapsed().as_secs_f64(), self.median(RUNS, &groups).await?);
+        print_line!(
+            "  grouping {rows} documents by a field takes {parsed:.1} ms, and {stored:.1} with an index, built in {seconds:.0} s"
+        );
+        self.client.ddl("DROP TABLE documents PURGE").await?;
+        print_goal(parsed >= 5.0 * stored, "five times as fast")
+    }
+
     pub(super) async fn median(&self, runs: u64, sql: &dyn Fn(u64) -> String) -> anyhow::Result<f64> {
         let mut times = Vec::new();
         for run in 0..runs {
@@ -177,37 +199,4 @@ impl Storage<'_> {
         }
         Ok(median(times).as_secs_f64() * 1e3)
     }
-}
-
-fn micros(row: u64) -> u64 {
-    row * (86_400_000_000 / ROWS_PER_DAY)
-}
-
-/// A UUID for each number, in no order. [`UUID`] is the same in SQL, from the `bits` of [`numbers`].
-fn uuid(number: u64) -> String {
-    let bits = i128::from(number).wrapping_mul(SPREAD) % MODULUS;
-    format!("{bits:016x}{bits:016x}")
-}
-
-/// Coprime, and small enough that their products fit a HUGEINT.
-const SPREAD: i128 = 0x4f1b_bcdc_bfa5_3e0b;
-const MODULUS: i128 = i64::MAX as i128;
-const UUID: &str = "printf('%016x%016x', bits, bits)::UUID";
-
-fn traces(Range { start, end }: Range<u64>) -> String {
-    format!(
-        "SELECT make_timestamp(i * {}) AS ts, (hash(i) % {TENANTS})::INTEGER AS tenant, {UUID} AS trace_id,
-                ['view', 'click', 'cart', 'buy'][1 + (hash(i) >> 62)::INTEGER] AS kind, (hash(3 * i) % 10000)::BIGINT AS amount
-         FROM {}",
-        micros(1),
-        numbers(start, end)
-    )
-}
-
-fn accounts(Range { start, end }: Range<u64>) -> String {
-    format!("SELECT {UUID} AS id, i AS balance FROM {}", numbers(start, end))
-}
-
-fn numbers(start: u64, end: u64) -> String {
-    format!("(SELECT i, (i::HUGEINT * {SPREAD} % {MODULUS})::BIGINT AS bits FROM range({start}, {end}) AS numbers(i))")
 }

@@ -46,6 +46,9 @@ impl Aliases {
         if self.0.is_empty() {
             return rows;
         }
-        rows.project(format!("{} AS _part, COLUMNS('^(_idx|_ord|_del|c[0-9]+)$'), rowid", self.owner_sql("_part")))
+        rows.project(format!(
+            "{} AS _part, COLUMNS('^(_idx|_ord|_del|c[0-9]+(:(?s).*)?)$'), rowid",
+            self.owner_sql("_part")
+        ))
     }
 }

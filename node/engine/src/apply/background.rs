@@ -20,13 +20,15 @@ const MAX_DELAY: Duration = Duration::from_secs(5);
 pub(super) enum Task {
     Removal,
     ExpiredSpans,
+    Expressions,
     Indexing,
     Compaction,
     Vacuum,
 }
 
 impl Task {
-    const ALL: [Self; 5] = [Self::Removal, Self::ExpiredSpans, Self::Indexing, Self::Compaction, Self::Vacuum];
+    const ALL: [Self; 6] =
+        [Self::Removal, Self::ExpiredSpans, Self::Expressions, Self::Indexing, Self::Compaction, Self::Vacuum];
 }
 
 /// The time until a task's next step: `least` on an idle store, and up to `most` on a busy one.
@@ -136,6 +138,7 @@ impl Applier {
         let pause = match task {
             Task::Removal => self.removal_step(),
             Task::ExpiredSpans => self.expired_spans_step(),
+            Task::Expressions => self.expressions_step(),
             Task::Indexing => self.indexing_step(),
             Task::Compaction => self.compaction_step(),
             Task::Vacuum => self.vacuum_step(),

@@ -19,6 +19,7 @@ use raftduck_model::{Column, ColumnType, PartitionId, SchemaVersion, Table, Tabl
 use raftduck_rows::arrow_schema;
 
 use super::padding::PaddedTables;
+use crate::expression_columns::ExpressionColumns;
 use crate::store::options::StoreOptions;
 
 /// The name of a physical table's column at this position. Users' column names exist only in the views over the table.
@@ -43,6 +44,7 @@ pub(crate) fn physical_columns(table: &Table) -> Table {
 pub(crate) struct PhysicalTable {
     pub definition: Arc<Table>,
     pub schema: SchemaRef,
+    pub expressions: ExpressionColumns,
     /// The default of each column, as an array with one row. Rows of older versions get it. None stands for NULL.
     defaults: Vec<Option<ArrayRef>>,
     /// The memory that each default takes.
@@ -56,7 +58,8 @@ impl PhysicalTable {
             let value = defaults.get(place).cloned().flatten().unwrap_or_else(|| new_null_array(field.data_type(), 1));
             value.to_data().get_slice_memory_size().unwrap_or_default()
         });
-        Self { default_bytes: default_bytes.collect(), schema, definition: Arc::new(definition), defaults }
+        let (default_bytes, expressions) = (default_bytes.collect(), ExpressionColumns::default());
+        Self { default_bytes, schema, definition: Arc::new(definition), expressions, defaults }
     }
 
     /// The table whose columns rows of `version` are widened to: this one, unless they need a conversion
@@ -110,6 +113,7 @@ pub(crate) struct KnownSchemas {
     /// Which versions of which tables each partition has learned.
     versions: RwLock<BTreeMap<(PartitionId, TableId), BTreeSet<SchemaVersion>>>,
     definitions: RwLock<HashMap<TableId, Arc<Table>>>,
+    expressions: RwLock<HashMap<TableId, ExpressionColumns>>,
     /// The width of each physical table, in units of [`column_weight`].
     weights: RwLock<HashMap<TableId, usize>>,
     pub pads: PaddedTables,
@@ -175,7 +179,8 @@ impl KnownSchemas {
 
     /// Records how wide a table is, or is about to become. The next checkpoint makes row groups small enough for that.
     pub(crate) fn set_weight(&self, definition: &Table) {
-        let weight = definition.columns.iter().map(|column| column_weight(&column.kind)).sum();
+        let weight = definition.columns.iter().map(|column| column_weight(&column.kind)).sum::<usize>();
+        let weight = weight + self.expressions(definition.id).0.len();
         self.weights.write().insert(definition.id, weight);
     }
 
@@ -188,9 +193,18 @@ impl KnownSchemas {
         self.definitions.read().get(&table).cloned()
     }
 
+    pub(crate) fn expressions(&self, table: TableId) -> ExpressionColumns {
+        self.expressions.read().get(&table).cloned().unwrap_or_default()
+    }
+
     /// The version of the physical table, if there is one.
     pub(crate) fn stored_version(&self, table: TableId) -> Option<SchemaVersion> {
         self.definitions.read().get(&table).map(|definition| definition.version)
+    }
+
+    /// The physical table, if this version of the table has the same values in their common columns.
+    pub(crate) fn as_stored(&self, table: &Table) -> Option<Arc<Table>> {
+        self.definition(table.id).filter(|it| !table.is_provisional() && !table.is_revised_since(it.version))
     }
 
     /// Whether this version of the table can no longer be made of the physical one.
@@ -276,6 +290,7 @@ impl Catalog {
 
     pub(crate) fn set_physical(&mut self, physical: PhysicalTable) {
         let definition = &physical.definition;
+        self.learned.expressions.write().insert(definition.id, physical.expressions.clone());
         self.learned.set_weight(definition);
         self.learned.definitions.write().insert(definition.id, Arc::clone(definition));
         self.physical.insert(definition.id, physical);
@@ -290,6 +305,7 @@ impl Catalog {
         if !self.others_know(part, table) {
             self.physical.remove(&table);
             self.learned.definitions.write().remove(&table);
+            self.learned.expressions.write().remove(&table);
             self.learned.weights.write().remove(&table);
             self.learned.pasts.write().remove(&table);
         }

@@ -10,7 +10,7 @@ use raftduck_duckdb::{Fault, insert};
 use raftduck_model::table::Projection;
 use raftduck_model::{ColumnType, SchemaVersion, Table};
 
-use crate::apply::catalog::physical_column;
+use crate::apply::catalog::{PhysicalTable, physical_column};
 use crate::apply::padding::PADDING;
 use crate::relation::Relation;
 
@@ -39,20 +39,23 @@ pub(crate) fn select(relation: Relation, table: &Table, version: SchemaVersion, 
     format!("SELECT {}{} FROM {from}", relation.hidden().join(", "), values.collect::<String>())
 }
 
-/// Appends rows with the hidden columns and those of `layout` to a relation whose definition is `table`.
+/// Appends rows with the hidden columns and those of `layout` to a relation of `physical`.
 pub(crate) fn append(
     connection: &Connection,
     relation: Relation,
-    table: &Table,
+    physical: &PhysicalTable,
     layout: &Table,
     rows: &RecordBatch,
 ) -> Result<(), Fault> {
-    let name = relation.name();
-    if layout.version == table.version {
-        return insert::append(connection, &name, rows);
+    let table = &physical.definition;
+    let mut select = match layout.version {
+        version if version == table.version => format!("FROM {}()", insert::FUNCTION),
+        version => select(relation, table, version, batch_rows(layout, relation.hidden())),
+    };
+    if let Relation::Live(_) = relation {
+        select = physical.expressions.completing(table, select);
     }
-    let select = select(relation, table, layout.version, batch_rows(layout, relation.hidden()));
-    insert::append_selected(connection, &name, &select, std::slice::from_ref(rows))
+    insert::append_selected(connection, &relation.name(), &select, std::slice::from_ref(rows))
 }
 
 /// Checks that rows of `version` convert to valid rows of `table`.

@@ -15,6 +15,7 @@ use super::Applier;
 use super::background::Pause;
 use super::schema_change;
 use crate::index::key_set::KeySet;
+use crate::index::segments::NewSegment;
 use crate::index::{Index, IndexId};
 use crate::scan::Scan;
 use crate::store::layout::{Compaction, IndexKeys};
@@ -38,6 +39,11 @@ pub(super) struct Indexer {
 }
 
 impl Indexer {
+    /// Has all indexes looked at in the next step.
+    pub(super) fn begin_round(&mut self) {
+        self.last_round = None;
+    }
+
     pub(super) fn note(&mut self, table: TableId, part: PartitionId, rows: u64) {
         *self.new_rows.entry((table, part)).or_default() += rows;
     }
@@ -67,7 +73,8 @@ impl Applier {
             self.tolerate("building an index", fault)?;
             return Ok(Pause::after(ROUND, 2));
         }
-        self.shared.stats.lock().pending_index_partitions = self.indexer.queue.len() as u64;
+        self.shared.stats.lock().pending_index_partitions =
+            (self.indexer.queue.len() + self.expressions.pending()) as u64;
         Ok(match self.indexer.queue.is_empty() {
             true if is_eager => Pause::POLL,
             true => Pause::IDLE,
@@ -88,7 +95,8 @@ impl Applier {
         }
         let (shared, mut behind) = (&self.shared, Vec::new());
         let wanted = self.catalog.tables().filter_map(|table| self.catalog.physical(table));
-        let wanted = Vec::from_iter(wanted.flat_map(|physical| shared.indexes.of(&physical.definition)));
+        let wanted =
+            Vec::from_iter(wanted.flat_map(|physical| shared.indexes.of(&physical.definition, &physical.expressions)));
         for (part, state) in shared.partitions.all().into_iter().filter(|(part, _)| self.is_whole(*part)) {
             for index in wanted.iter().filter(|index| is_round || due.contains(&(index.id.table, part))) {
                 let changed = state.0.changes.lock().of(index.id.table);
@@ -115,7 +123,7 @@ impl Applier {
         let (indexes, mut indexed_rows) = (&self.shared.indexes, BTreeMap::<IndexId, u64>::new());
         let all = indexes.all();
         for (id, _, segments) in &all {
-            *indexed_rows.entry(*id).or_default() += segments.all.iter().map(|segment| segment.rows).sum::<u64>();
+            *indexed_rows.entry(*id).or_default() += segments.rows;
         }
         // Right after a start, the catalog may not have arrived yet.
         let known = &self.indexer.wanted;
@@ -140,7 +148,8 @@ impl Applier {
     /// Adds a segment for the partition's next rows. Returns whether more are left.
     fn extend(&self, index: &Index, part: PartitionId) -> Result<bool, Fault> {
         let (shared, table) = (&self.shared, index.id.table);
-        let current = self.catalog.physical(table).map(|physical| shared.indexes.of(&physical.definition));
+        let current =
+            self.catalog.physical(table).map(|physical| shared.indexes.of(&physical.definition, &physical.expressions));
         if !self.is_whole(part) || current.into_iter().flatten().all(|it| it.id != index.id) {
             return Ok(false);
         }
@@ -154,17 +163,21 @@ impl Applier {
         let (mut rows, last) = self.write(|connection, _, _| first_rows(connection, &new, most))?;
         let (has_more, last) = if rows >= most { (last < end, last) } else { (false, end) };
         // A short segment is built again with the next one of about its size. So each row is read only a few times.
-        let mut kept = before.all.len();
-        while kept > 0 && before.all[kept - 1].rows <= (2 * rows).min(most.saturating_sub(rows)) {
-            (kept, rows) = (kept - 1, rows + before.all[kept - 1].rows);
+        let mut replaced = 0;
+        for segment in before.replaceable() {
+            if segment.rows > (2 * rows).min(most.saturating_sub(rows)) {
+                break;
+            }
+            (replaced, rows) = (replaced + 1, rows + segment.rows);
         }
         // A rollback may bring hidden rows back, and those of the past table.
         let relations = [Scan::of(stored.file())].into_iter().chain(stored.past_table());
         let all = Scan::union(
-            relations.map(|it| within(it, before.start_after(kept), last).select(index.columns.join(", "))),
+            relations.map(|it| within(it, before.start_of(replaced), last).select(index.columns.join(", "))),
         );
-        let keys = self.write(|connection, _, _| Ok(KeySet::read_all(connection, all.clone(), &index.columns)?))?;
-        let written = (rows > 0 || !keys.is_empty()).then(|| before.write(kept, last, rows, applied, keys));
+        let keys = self.write(|connection, _, _| Ok(KeySet::read_all(connection, all.clone(), &index.values())?))?;
+        let new = NewSegment { replaced, last, rows, built_at: applied, is_final: 2 * rows > most };
+        let written = (rows > 0 || !keys.is_empty()).then(|| before.write(new, keys));
         let written = written.transpose().map_err(file_fault)?;
         let complete_at = (!has_more && buffered.is_none()).then_some(applied);
         shared.indexes.set(

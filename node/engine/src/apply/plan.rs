@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftduck_model::kv::{Change, Changes, KeyEvent, KeyValues, KeyView, Transaction};
 use raftduck_model::ledger::{KeyedRequest, LedgerCommand, LedgerOp};
-use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, TableId};
+use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, Stamp, TableId};
 use raftduck_txn::{Effect, Intent, Ledger, Span, Update, Verdict};
 
 use crate::apply::decode::{Action, AppendPart, AppendRows, EncodedRows, RowChange};
@@ -90,6 +90,8 @@ pub(crate) struct TransactionPlan {
     pub undone: Vec<(Span, LogIndex)>,
     /// The intents that each rewrite meets in its partition, by the position of its entry.
     pub intents: BTreeMap<usize, Vec<Intent>>,
+    /// For each of those that delete spans, the newest earlier write that may have deleted rows of its table there.
+    pub last_deletions: BTreeMap<usize, Stamp>,
 }
 
 impl TransactionPlan {
@@ -254,6 +256,11 @@ fn apply_to_ledger(
     let is_key_used = command.op.requests().iter().any(|request| keys.get(plan, request.key, time).is_some());
     let (index, changes) = (LogIndex(entry.id.index), plan.values.entry(entry.part).or_default());
     let ledger = Ledger { partition: entry.part, keys: KeyView { before: known, since: changes } };
+    if let Some(table) =
+        entry.action.table().filter(|_| entry.change.as_ref().is_some_and(|it| !it.gone.spans().is_empty()))
+    {
+        plan.last_deletions.insert(plan.outcomes.len(), ledger.history(table).deleted);
+    }
     let Update { changes: new, effect, verdict } = ledger.apply(command, index, entry.time, is_key_used);
     changes.extend(new.into_iter().map(|change| (change.key, (index, change.value))));
     if entry.change.is_some() {

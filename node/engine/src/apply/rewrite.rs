@@ -17,7 +17,7 @@ use duckdb::Connection;
 use raftduck_duckdb::Fault;
 use raftduck_duckdb::instance::BLOCK_BYTES;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{EntrySpan, Feature, LogIndex, PartitionId, RowIds, Table, TableId};
+use raftduck_model::{EntrySpan, Feature, LogIndex, PartitionId, RowIds, Stamp, Table, TableId};
 use raftduck_txn::Effect;
 
 use self::deletion::{Deletion, ListedRow};
@@ -51,11 +51,19 @@ struct Write {
     /// Its `_idx`.
     index: u64,
     unsettled: Unsettled,
+    /// See [`TransactionPlan::last_deletions`].
+    last_deletion: Option<Stamp>,
 }
 
 impl Write {
     fn takes_effect(&self) -> bool {
         matches!(self.entry.action, Action::Rows(_))
+    }
+
+    /// Whether its spans surely have the rows that the gateway has counted. It has seen all writes up to their end.
+    fn has_intact_spans(&self) -> bool {
+        let end = self.change.gone.spans().last().map(|span| Stamp::of_row(span.last).0);
+        self.last_deletion.zip(end).is_some_and(|(deleted, end)| deleted <= end)
     }
 }
 
@@ -113,8 +121,9 @@ impl Applier {
         let by_key = keys.as_ref().map_or(0, |(sought, _)| 2 * sought.keys.num_rows() as u64);
         let run_groups = self.shared.layout(&physical.definition).groups;
         let (mut blocks, mut spanned) = (by_key + most_listed_blocks(&gone, run_groups), 0);
-        let (mut deletions, mut hidden) = (self.listed_deletions(physical, &gone, &writes)?, Vec::new());
-        for Write { entry, change, index, .. } in &writes {
+        let (mut deletions, mut hidden, mut counted) =
+            (self.listed_deletions(physical, &gone, &writes)?, Vec::new(), Vec::new());
+        for write @ Write { entry, change, index, .. } in &writes {
             let Some(deletion) = Deletion::of_spans(&self.shared, table, entry.part, &change.gone, *index) else {
                 continue;
             };
@@ -122,7 +131,12 @@ impl Applier {
             if entry.ledger.is_some() && self.may_hide(table, entry.part, &change.gone) {
                 let span =
                     |&EntrySpan { first, last, .. }| HiddenSpan { part: entry.part, first, last, deleted_by: *index };
-                hidden.push((deletion, change.gone.spans().iter().map(span).collect()));
+                hidden.extend(change.gone.spans().iter().map(span));
+                if write.has_intact_spans() {
+                    spanned -= change.gone.rows();
+                } else {
+                    counted.push(deletion);
+                }
                 continue;
             }
             let mut estimate = most_span_blocks(&change.gone, run_groups);
@@ -147,6 +161,7 @@ impl Applier {
             keys,
             deletions,
             hidden,
+            counted,
             listed,
             spanned,
             replaced: 0,
@@ -241,7 +256,8 @@ fn accepted_writes(entries: &[DecodedEntry], plan: &TransactionPlan) -> BTreeMap
         };
         if let Some(index) = index.filter(|_| is_written(&plan.outcomes[position])) {
             let (entry, change, unsettled) = (entry.clone(), Arc::clone(change), Unsettled::of(plan, position, entry));
-            tables.entry(table).or_default().push(Write { position, entry, change, index, unsettled });
+            let last_deletion = plan.last_deletions.get(&position).copied();
+            tables.entry(table).or_default().push(Write { position, entry, change, index, unsettled, last_deletion });
         }
     }
     tables

@@ -13,6 +13,7 @@ use raftduck_model::{Column, PartitionId, SchemaVersion, Table, TableId};
 
 use crate::apply::catalog::{Catalog, PhysicalTable, column_weight, physical_column};
 use crate::apply::conversion;
+use crate::expression_columns::ExpressionColumns;
 use crate::relation::Relation;
 use crate::store::options::row_group_rows;
 use crate::{spans, system_tables};
@@ -104,7 +105,7 @@ pub(crate) fn prepare_migration<'a>(
 /// allowed now, since the file is attached with smaller row groups when a wider table is created. Then DuckDB cuts it
 /// to the new size, and fails for good. A row that is written before the change begins a new row group, and later rows
 /// are added there.
-fn begin_row_group(connection: &Connection, name: &str) -> Result<(), Fault> {
+pub(super) fn begin_row_group(connection: &Connection, name: &str) -> Result<(), Fault> {
     // Queries never see this row, since its partition number is that of padding rows. Each statement is its own
     // transaction, because DuckDB creates no row group for rows that are deleted in the same transaction.
     let nobody = u32::MAX;
@@ -121,14 +122,16 @@ pub(crate) fn migrate_physical(
     table: &Table,
     sizes: &TableSizes,
 ) -> Result<Option<PhysicalTable>, Fault> {
-    let (name, old) = (table.id.physical_name(), catalog.physical(table.id).map(|physical| &*physical.definition));
-    if old.is_some_and(|old| old.version >= table.version) {
+    let (name, old) = (table.id.physical_name(), catalog.physical(table.id));
+    if old.is_some_and(|old| old.definition.version >= table.version) {
         return Ok(None);
     }
-    let new = open_physical(connection, table)?;
+    let mut new = open_physical(connection, table)?;
     match old {
         None => create(connection, Relation::Live(table.id), &name, table)?,
-        Some(old) => migrate(connection, catalog, old, &new, sizes.get(&name).copied().unwrap_or_default())?,
+        Some(old) => {
+            new.expressions = migrate(connection, catalog, old, &new, sizes.get(&name).copied().unwrap_or_default())?
+        }
     }
     if table.is_revised_since(SchemaVersion(0)) {
         system_tables::set_physical(connection, table.id, Some(table))?;
@@ -136,14 +139,14 @@ pub(crate) fn migrate_physical(
     Ok(Some(new))
 }
 
-/// Changes a physical table with this many rows from one definition to a later one.
+/// Changes a physical table with this many rows from one definition to a later one. Returns what it keeps of expressions.
 fn migrate(
     connection: &Connection,
     catalog: &Catalog,
-    old: &Table,
+    PhysicalTable { definition: old, expressions, .. }: &PhysicalTable,
     new: &PhysicalTable,
     rows: u64,
-) -> Result<(), Fault> {
+) -> Result<ExpressionColumns, Fault> {
     let (table, name) = (&*new.definition, old.id.physical_name());
     let kept: Vec<_> = (0..old.columns.len()).map(|place| table.position_of(old.column_id(place)).is_some()).collect();
     let expected = if table.is_revised_since(old.version) { &table.at(old.version) } else { table };
@@ -158,19 +161,19 @@ fn migrate(
         rewrite(connection, Relation::Past(old.id), old, table)?;
     }
     let first_added = kept.iter().filter(|is_kept| **is_kept).count();
-    if table.converts_since(old.version) || !add_columns(connection, catalog, new, first_added, rows)? {
+    if table.converts_since(old.version) || !widen(connection, catalog, new, first_added, rows)? {
         if rows > 0 {
             tracing::info!(table = name, rows, "the table is rewritten with its new columns");
         }
         rewrite(connection, Relation::Live(old.id), old, table)?;
         count_rewritten(catalog, table, rows);
-        return Ok(());
+        return Ok(ExpressionColumns::default());
     }
     for place in (0..kept.len()).filter(|place| !kept[*place]) {
         connection
             .execute_batch(&format!("ALTER TABLE store.main.{name} DROP COLUMN {}", physical_column(old, place)))?;
     }
-    Ok(())
+    expressions.retain(connection, old.id, |column| column.source().and_then(|id| table.position_of(id)).is_some())
 }
 
 /// Copies all rows into a table with the new definition. Unlike DuckDB's ALTER, this writes each row group to the file
@@ -207,33 +210,50 @@ fn create(connection: &Connection, relation: Relation, name: &str, table: &Table
     ))?)
 }
 
-/// Adds the definition's columns from `first` on to the physical table, which has this many rows.
-///
-/// Until the next checkpoint, DuckDB holds an added column uncompressed for all existing rows, even if it is all NULL:
-/// 8 million rows of a BIGINT took 128 MiB. If that may exceed a quarter of the memory, the column is created so that
-/// DuckDB can spill it. If that is too much for the spill folder too, this changes nothing and returns false.
-fn add_columns(
+/// Adds the definition's columns from `first` on, like [`add_columns`].
+fn widen(
     connection: &Connection,
     catalog: &Catalog,
     wider: &PhysicalTable,
     first: usize,
     rows: u64,
 ) -> Result<bool, Fault> {
-    let (table, name) = (&*wider.definition, wider.definition.id.physical_name());
-    let (mut added, mut fields) = (Vec::new(), 0);
+    let (table, mut added) = (&*wider.definition, NewColumns::default());
     for (place, column) in table.columns.iter().enumerate().skip(first) {
-        fields += column_weight(&column.kind) as u64;
-        let value = table.initial_default(place).map(|text| format!("CAST(({text}\n) AS {})", column.kind));
-        added.push((declare(table, place, column), value));
+        let default = table.initial_default(place).map(|text| format!(" DEFAULT CAST(({text}\n) AS {})", column.kind));
+        added.declarations.push(declare(table, place, column) + &default.unwrap_or_default());
+        added.fields += column_weight(&column.kind) as u64;
     }
-    let row_bytes = wider.missing_bytes(first) as u64;
+    add_columns(connection, catalog, table, &NewColumns { row_bytes: wider.missing_bytes(first) as u64, ..added }, rows)
+}
+
+#[derive(Default)]
+pub(super) struct NewColumns {
+    pub declarations: Vec<String>,
+    /// The sum of their [`column_weight`]s.
+    pub fields: u64,
+    /// The size of their defaults.
+    pub row_bytes: u64,
+}
+
+/// Adds columns to a physical table, which has this many rows.
+///
+/// Until the next checkpoint, DuckDB holds an added column uncompressed for all existing rows, even if it is all NULL:
+/// 8 million rows of a BIGINT took 128 MiB. If that may exceed a quarter of the memory, the column is created so that
+/// DuckDB can spill it. If that is too much for the spill folder too, this changes nothing and returns false.
+pub(super) fn add_columns(
+    connection: &Connection,
+    catalog: &Catalog,
+    table: &Table,
+    &NewColumns { ref declarations, fields, row_bytes }: &NewColumns,
+    rows: u64,
+) -> Result<bool, Fault> {
     let fits = rows.saturating_mul(row_bytes.saturating_mul(2).max(FIELD_BYTES * fields)) <= catalog.memory_bytes / 4;
     let was_full = catalog.learned.spill_was_full.swap(false, Relaxed);
     if fits || !was_full && can_spill(catalog, rows, row_bytes, fields) {
         let _whole_blocks = (!fits).then(|| WholeBlocks::begin(connection)).transpose()?;
-        for (column, value) in added {
-            let default = value.map(|value| format!(" DEFAULT {value}")).unwrap_or_default();
-            let alter = format!("ALTER TABLE store.main.{name} ADD COLUMN {column}{default}");
+        for column in declarations {
+            let alter = format!("ALTER TABLE store.main.{} ADD COLUMN {column}", table.id.physical_name());
             let altered = connection.execute_batch(&alter).map_err(Fault::from);
             let altered = if fits { altered } else { altered.map_err(not_spilled) };
             if !fits && matches!(altered, Err(Fault::Memory(_))) {

@@ -15,6 +15,7 @@ use raftduck_model::{PartitionId, Slot, Stamp, Table};
 
 use crate::apply::catalog::physical_column;
 use crate::apply::conflicts::RowId;
+use crate::expression_columns::ExpressionColumns;
 use crate::index::key_set::KeySet;
 use crate::index::probe::MAX_KEYS;
 use crate::past;
@@ -41,7 +42,11 @@ impl SoughtKeys {
         parts: &[PartitionId],
     ) -> Result<Self, Fault> {
         let stored = shared.table_rows(table.id, Vec::from_iter(BTreeSet::from_iter(parts.iter().copied())));
-        let index = shared.indexes.of(table).into_iter().find(|index| index.key == table.primary_key);
+        let index = shared
+            .indexes
+            .of(table, &ExpressionColumns::default())
+            .into_iter()
+            .find(|index| index.key == table.primary_key);
         let mut probe = None;
         if let Some(index) = index.filter(|index| parts.len() <= MAX_KEYS && shared.is_worth_probing(index, None)) {
             let numbered =

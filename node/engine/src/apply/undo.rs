@@ -10,7 +10,7 @@ use raftduck_model::{PartitionId, Stamp, TableId};
 use raftduck_txn::{Effect, Span};
 
 use super::aliases::Aliases;
-use super::catalog::Catalog;
+use super::catalog::{Catalog, PhysicalTable};
 use super::sweep::Sweep;
 use super::{Applier, no_outcome};
 use crate::apply::plan::DecodedEntry;
@@ -44,10 +44,8 @@ impl Applier {
         self.sweep_writes(spans.clone())?;
         let aliases = self.shared.aliases();
         let (outcome, rows) = self.commit_with(entry, |connection, catalog| {
-            let with_past = spans
-                .iter()
-                .filter(|span| catalog.physical(span.table).is_some() && catalog.learned.has_past(span.table));
-            with_past.map(|span| restore(connection, &aliases, span)).sum()
+            let with_past = spans.iter().filter(|span| catalog.learned.has_past(span.table));
+            with_past.filter_map(|span| Some(restore(connection, catalog.physical(span.table)?, &aliases, span))).sum()
         })?;
         self.note_deleted(rows);
         Ok(outcome)
@@ -109,13 +107,14 @@ impl Applier {
 }
 
 /// Puts back the rows that the writes have deleted, unless they have inserted them too. Returns the number of both.
-fn restore(connection: &Connection, aliases: &Aliases, span: &Span) -> Result<u64, Fault> {
+fn restore(connection: &Connection, physical: &PhysicalTable, aliases: &Aliases, span: &Span) -> Result<u64, Fault> {
     spans::delete(connection, span.table, &format!("part = {} AND {}", span.partition, is_in("del", span)))?;
     let (live, past) = (span.table.physical_name(), past::name(span.table));
     let parts = aliases.rows_of(span.partition);
     let (inserted, deleted) = (is_in("_idx", span), is_in("_del", span));
     let from = format!("FROM store.main.{past} WHERE {parts} AND {deleted}");
-    let insert = format!("INSERT INTO store.main.{live} SELECT * EXCLUDE (_del) {from} AND NOT ({inserted})");
-    connection.execute(&insert, [])?;
+    let rows = format!("SELECT * EXCLUDE (_del) {from} AND NOT ({inserted})");
+    let rows = physical.expressions.completing(&physical.definition, rows);
+    connection.execute(&format!("INSERT INTO store.main.{live} {rows}"), [])?;
     Ok(connection.execute(&format!("DELETE {from}"), [])? as u64)
 }

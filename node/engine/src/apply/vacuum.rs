@@ -7,14 +7,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use duckdb::Connection;
 use raftduck_duckdb::Fault;
-use raftduck_model::TableId;
 use tokio::sync::oneshot;
 
 use super::background::{Pause, Task};
-use super::compaction::{LONG_READ, row_bytes};
-use super::{Applier, schema_change, write};
+use super::compaction::LONG_READ;
+use super::moves::Move;
+use super::{Applier, schema_change};
 use crate::relation::Relation;
 
 /// A vacuum begins by itself once half of the file is free, and so much. It ends below an eighth, or so much.
@@ -23,8 +22,6 @@ const MIN_BYTES_TO_GO_ON: u64 = 2 << 20;
 /// Each pass takes the newest rows of each table: the so manyth part of them, and at least so many row groups.
 const PASSES: [u64; 3] = [u64::MAX, 8, 1];
 const MIN_GROUPS: u64 = 8;
-const STEP_GROUPS: u64 = 2;
-const VECTOR_ROWS: i64 = 2_048;
 /// The rest after a vacuum. It doubles while they leave much free, up to so many times.
 const REST: Duration = Duration::from_secs(30);
 const MAX_DOUBLINGS: u32 = 7;
@@ -109,12 +106,11 @@ impl Applier {
         if let Some(pause) = self.obstacle_to_deleting()? {
             return Ok(Some(pause));
         }
-        let table = self.user_table(&name);
-        if table.is_none() && Relation::parse(&name).is_some() {
+        if Relation::parse(&name).is_some_and(|relation| !self.exists(relation)) {
             (round.rows, _) = (None, round.tables.pop());
             return Ok(Some(Pause::BRIEF));
         }
-        let Some((first, last)) = round.rows else {
+        let Some(rowids) = round.rows else {
             round.rows = self.begin_table(&name, rows)?;
             round.tables.truncate(round.tables.len() - usize::from(round.rows.is_none()));
             return Ok(Some(self.pause_after_moving(begun.elapsed())));
@@ -127,22 +123,10 @@ impl Applier {
             round.moved = 0;
             return Ok(Some(Pause::until_checkpoint(shared.checkpoints.request())));
         }
-        let size = table.and_then(|id| self.catalog.physical(id)).map(|physical| row_bytes(&physical.definition));
-        let step = Move { name: &name, size: size.as_deref().unwrap_or("strlen(t::VARCHAR)"), first, last };
-        let most_rows = (STEP_GROUPS * shared.row_group_rows()) as i64;
-        let moved = self.write(|connection, _, _| {
-            write::atomically(connection, || {
-                let moved = step.run(connection, most_rows, room)?;
-                shared.check_memory(connection, moved.map_or(0, |(_, bytes)| bytes)).map(|()| moved)
-            })
-        })?;
-        round.rows = moved.map(|(next, _)| (next, last));
+        let moved = self.move_rows(&Move { name: &name, condition: "true", rowids }, room)?;
+        round.rows = moved.map(|(next, _)| (next, rowids.1));
         round.tables.truncate(round.tables.len() - usize::from(moved.is_none()));
-        if let Some((_, bytes)) = moved {
-            round.moved += bytes;
-            shared.attachment.count_written(bytes / size_of::<u64>() as u64);
-            shared.checkpoints.note(&shared.options, 0, 0);
-        }
+        round.moved += moved.map_or(0, |(_, bytes)| bytes);
         Ok(Some(self.pause_after_moving(begun.elapsed())))
     }
 
@@ -165,11 +149,10 @@ impl Applier {
         Ok(Some(Pause::BRIEF))
     }
 
-    /// The table whose rows or deleted rows have this name, if it still has such.
-    fn user_table(&self, name: &str) -> Option<TableId> {
-        match Relation::parse(name)? {
-            Relation::Live(table) => self.catalog.physical(table).map(|_| table),
-            Relation::Past(table) => self.catalog.learned.has_past(table).then_some(table),
+    fn exists(&self, relation: Relation) -> bool {
+        match relation {
+            Relation::Live(table) => self.catalog.physical(table).is_some(),
+            Relation::Past(table) => self.catalog.learned.has_past(table),
         }
     }
 
@@ -195,41 +178,5 @@ impl Applier {
             self.compact_again(table, oldest, (last + 1 - first) as u64)?;
         }
         Ok(Some((first, last)))
-    }
-}
-
-/// Rows of a table that are written again, in their order.
-struct Move<'a> {
-    name: &'a str,
-    /// The SQL for the bytes of the row `t`.
-    size: &'a str,
-    first: i64,
-    last: i64,
-}
-
-impl Move<'_> {
-    /// Moves the first of them, and at least a vector. Returns the next row id and the bytes, or None if none is left.
-    fn run(&self, connection: &Connection, most_rows: i64, most_bytes: u64) -> Result<Option<(i64, u64)>, Fault> {
-        let Self { name, size, first, last } = *self;
-        let rows = |first, last| format!("FROM store.main.{name} AS t WHERE rowid BETWEEN {first} AND {last}");
-        let lowest = format!("SELECT min(rowid) {}", rows(first, last));
-        let Some(first): Option<i64> = connection.query_row(&lowest, [], |row| row.get(0))? else { return Ok(None) };
-        let vectors = format!(
-            "SELECT max(rowid) AS id, sum({size}) AS bytes {} GROUP BY (rowid - {first}) // {VECTOR_ROWS}",
-            rows(first, last.min(first + most_rows - 1))
-        );
-        let fitting = format!(
-            "SELECT max(id), sum(bytes)::UBIGINT
-             FROM (FROM ({vectors}) QUALIFY sum(bytes) OVER (ORDER BY id) <= {most_bytes} OR id = min(id) OVER ())"
-        );
-        let (last, bytes): (i64, u64) = connection.query_row(&fitting, [], |row| row.try_into())?;
-        // With this LIMIT, one thread writes all rows.
-        let copy = format!("INSERT INTO store.main.{name} SELECT * {} ORDER BY rowid LIMIT 100%", rows(first, last));
-        let (copied, deleted) =
-            (connection.execute(&copy, [])?, connection.execute(&format!("DELETE {}", rows(first, last)), [])?);
-        if copied != deleted {
-            return Err(Fault::Statement(format!("{copied} rows were copied and {deleted} deleted")));
-        }
-        Ok(Some((last + 1, bytes)))
     }
 }

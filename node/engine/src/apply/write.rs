@@ -10,8 +10,8 @@ use arrow::datatypes::SchemaRef;
 use duckdb::Connection;
 use raftduck_duckdb::fault::catch_panic;
 use raftduck_duckdb::{Fault, transaction};
+use raftduck_model::PartitionId;
 use raftduck_model::table::{HIDDEN_BYTES, HIDDEN_COLUMNS};
-use raftduck_model::{PartitionId, Table};
 use raftduck_rows::arrow_schema;
 
 use crate::apply::catalog::{Catalog, PhysicalTable, physical_columns};
@@ -42,7 +42,7 @@ pub(crate) fn insert(connection: &Connection, catalog: &Catalog, plan: &Transact
         }
         for (version, parts) in layouts {
             let layout = physical.layout(version);
-            let mut writer = RowWriter::begin(connection, catalog, stored, &layout);
+            let mut writer = RowWriter::begin(connection, catalog, physical, &layout);
             parts.into_iter().try_for_each(|placed| writer.add(placed))?;
             writer.flush()?;
         }
@@ -102,8 +102,8 @@ pub(crate) fn commit_with<T, G>(
 /// it can spill.
 struct RowWriter<'a> {
     catalog: &'a Catalog,
-    /// The physical table's definition, and its [`PhysicalTable::layout`] for the rows.
-    stored: &'a Table,
+    /// The physical table, and its [`PhysicalTable::layout`] for the rows.
+    stored: &'a PhysicalTable,
     physical: &'a PhysicalTable,
     schema: SchemaRef,
     connection: &'a Connection,
@@ -114,7 +114,12 @@ struct RowWriter<'a> {
 }
 
 impl<'a> RowWriter<'a> {
-    fn begin(connection: &'a Connection, catalog: &'a Catalog, stored: &'a Table, physical: &'a PhysicalTable) -> Self {
+    fn begin(
+        connection: &'a Connection,
+        catalog: &'a Catalog,
+        stored: &'a PhysicalTable,
+        physical: &'a PhysicalTable,
+    ) -> Self {
         let schema = arrow_schema::of_table(&physical_columns(&physical.definition));
         let (hidden, columns) = (HiddenValues::default(), vec![Vec::new(); physical.schema.fields().len()]);
         Self { catalog, stored, physical, schema, connection, hidden, columns, bytes: 0 }

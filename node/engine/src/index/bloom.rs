@@ -10,9 +10,10 @@ const HASHES_PER_BLOCK: usize = 8;
 const SALTS: [u32; WORDS] =
     [0x47b6137b, 0x44974d91, 0x8824ad5b, 0xa2b7289d, 0x705495c7, 0x2df1424b, 0x9efc4947, 0x5c6bfb31];
 
-/// The number of blocks for so many distinct hashes.
+/// The number of blocks for so many distinct hashes. It is round in binary, so that they divide into many stripes.
 pub(super) fn blocks_for(hashes: usize) -> u64 {
-    hashes.div_ceil(HASHES_PER_BLOCK).max(1) as u64
+    let blocks = hashes.div_ceil(HASHES_PER_BLOCK).max(1) as u64;
+    blocks.next_multiple_of(blocks.next_power_of_two().div_ceil(32))
 }
 
 pub(super) fn block_of(hash: u64, blocks: u64) -> u64 {

@@ -56,7 +56,7 @@ impl Shared {
                 ranges.insert(segment.first..=segment.last);
                 read_rows += segment.rows;
             }
-            probe.rows += segments.all.iter().map(|segment| segment.rows).sum::<u64>();
+            probe.rows += segments.rows;
             probe.parts.insert(part, (segments, ranges));
         }
         probe.skipped_rows = probe.rows - read_rows;

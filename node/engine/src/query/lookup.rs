@@ -7,9 +7,10 @@ use raftduck_duckdb::sql::{check_one_select, quoted};
 use raftduck_duckdb::{Fault, Operator};
 use raftduck_model::ident::{literal, mentions};
 use raftduck_model::lookup::{Lookup, Values};
-use raftduck_model::{PartitionId, SchemaVersion, Table};
+use raftduck_model::{Column, PartitionId, SchemaVersion, Table};
 
 use super::spec::QuerySpec;
+use crate::expression_columns::ExpressionColumn;
 use crate::index::Index;
 use crate::index::key_set::KeySet;
 use crate::index::probe::{MAX_KEYS, Probe};
@@ -17,7 +18,7 @@ use crate::scan::Scan;
 use crate::store::shared::Shared;
 
 /// Parsing a longer statement once more would take longer than it saves.
-const MAX_SQL_BYTES: usize = 64 << 10;
+pub(super) const MAX_SQL_BYTES: usize = 64 << 10;
 
 /// The answer of an index for one of a query's tables.
 pub(crate) struct IndexScan {
@@ -35,17 +36,16 @@ pub(crate) type IndexScans = BTreeMap<usize, IndexScan>;
 pub(super) fn probe(shared: &Shared, connection: &Connection, spec: &QuerySpec, parts: &[PartitionId]) -> IndexScans {
     let (mut scans, mut lookups) = (IndexScans::new(), None);
     for (place, table) in spec.tables.iter().enumerate() {
-        // The query may see other values than are stored.
-        let is_as_stored = |physical: &Table| !table.is_provisional() && !table.is_revised_since(physical.version);
-        let Some(physical) = shared.schemas.definition(table.id).filter(|it| is_as_stored(it)) else { continue };
-        for index in shared.indexes.of(&physical) {
-            if !may_compare(&spec.sql, table, &index) || !shared.is_worth_probing(&index, Some(parts)) {
+        let Some(physical) = shared.schemas.as_stored(table) else { continue };
+        for index in shared.indexes.of(&physical, &shared.schemas.expressions(table.id)) {
+            let Some(columns) = columns(spec, table, &index) else { continue };
+            if !may_compare(&spec.sql, &columns) || !shared.is_worth_probing(&index, Some(parts)) {
                 continue;
             }
             let lookups = lookups.get_or_insert_with(|| find(shared, connection, spec));
             let own = Vec::from_iter(lookups.iter().filter(|lookup| lookup.table == table.name));
             // The query itself reports what is wrong with its values.
-            let Ok(Some(keys)) = keys(connection, table, &index, &own) else { continue };
+            let Ok(Some(keys)) = keys(connection, &columns, &own) else { continue };
             let Some(probe) = shared.probe(&index, parts.iter().map(|part| (*part, &keys))) else { continue };
             if scans.get(&place).is_none_or(|best| best.probe.skipped_rows < probe.skipped_rows) {
                 scans.insert(place, IndexScan { operator: operator(&index, &probe), probe, version: physical.version });
@@ -55,25 +55,39 @@ pub(super) fn probe(shared: &Shared, connection: &Connection, spec: &QuerySpec, 
     scans
 }
 
+/// The columns of the query's table that the index is about.
+fn columns(spec: &QuerySpec, table: &Table, index: &Index) -> Option<Vec<Column>> {
+    let Some(stored) = &index.expression else {
+        return index.key.iter().map(|id| Some(table.columns[table.position_of(*id)?].clone())).collect();
+    };
+    let (name, expression) =
+        spec.expressions.get(&table.name)?.iter().find(|(_, it)| ExpressionColumn::of(it) == *stored)?;
+    Some(vec![Column::new(name, expression.kind())])
+}
+
 /// A quick test that spares most statements the parsing.
-fn may_compare(sql: &str, table: &Table, index: &Index) -> bool {
-    let mut names = index.key.iter().map(|id| Some(&table.columns[table.position_of(*id)?].name));
+fn may_compare(sql: &str, columns: &[Column]) -> bool {
     sql.len() <= MAX_SQL_BYTES
         && ["where", "join"].into_iter().any(|word| mentions(sql, word))
-        && names.all(|name| name.is_some_and(|it| !it.is_empty() && mentions(sql, it)))
+        && columns.iter().all(|column| !column.name.is_empty() && mentions(sql, &column.name))
 }
 
 fn find(shared: &Shared, connection: &Connection, spec: &QuerySpec) -> Vec<Lookup> {
     let given = Vec::from_iter(spec.query_tables.iter().map(|given| &given.table));
+    let mut tables = spec.tables.clone();
+    for table in &mut tables {
+        let expressions = spec.expressions.get(&table.name).into_iter().flatten();
+        table.columns.extend(expressions.map(|(name, expression)| Column::new(name, expression.kind())));
+    }
     let tree = check_one_select(connection, &spec.sql);
-    tree.map(|tree| (shared.options.find_lookups)(&tree, &spec.tables, &given)).unwrap_or_default()
+    tree.map(|tree| (shared.options.find_lookups)(&tree, &tables, &given)).unwrap_or_default()
 }
 
 /// All keys that the lookups allow. None unless they restrict each of the index's columns to a few values.
-fn keys(connection: &Connection, table: &Table, index: &Index, lookups: &[&Lookup]) -> Result<Option<KeySet>, Fault> {
+fn keys(connection: &Connection, columns: &[Column], lookups: &[&Lookup]) -> Result<Option<KeySet>, Fault> {
     let (mut relations, mut values) = (Vec::new(), Vec::new());
-    for (number, id) in index.key.iter().enumerate() {
-        let Some(column) = table.position_of(*id).map(|position| &table.columns[position]) else { return Ok(None) };
+    let names = Vec::from_iter((0..columns.len()).map(|number| format!("c{number}")));
+    for (number, column) in columns.iter().enumerate() {
         let Some(lookup) = lookups.iter().find(|lookup| lookup.column == column.name) else { return Ok(None) };
         let (relation, value) = match &lookup.values {
             Values::Listed(texts) => {
@@ -83,7 +97,7 @@ fn keys(connection: &Connection, table: &Table, index: &Index, lookups: &[&Looku
             Values::Given { table, column } => (quoted(table), format!("{}.{}", quoted(table), quoted(column))),
         };
         relations.extend((!relations.contains(&relation)).then_some(relation));
-        values.push(format!("TRY_CAST({value} AS {}) AS {}", column.kind, index.columns[number]));
+        values.push(format!("TRY_CAST({value} AS {}) AS {}", column.kind, names[number]));
     }
     let wanted = format!("({} LIMIT {MAX_KEYS} + 1)", Scan::of(relations.join(", ")).select(values.join(", ")));
     let is_few =
@@ -93,13 +107,13 @@ fn keys(connection: &Connection, table: &Table, index: &Index, lookups: &[&Looku
     {
         return Ok(None);
     }
-    Ok(Some(KeySet::read_all(connection, Scan::of(wanted), &index.columns)?))
+    Ok(Some(KeySet::read_all(connection, Scan::of(wanted), &names)?))
 }
 
 fn operator(index: &Index, probe: &Probe) -> Operator {
     let details = [
         ("Table", format!("store.main.{}", index.id.table.physical_name())),
-        ("Key", index.columns.join("\n")),
+        ("Key", index.expression.as_ref().map_or_else(|| index.columns.join("\n"), |it| it.sql().to_owned())),
         ("Skipped", format!("{} of {}", probe.skipped_rows, probe.rows)),
     ];
     let details = details.map(|(name, value)| (name.to_owned(), value)).into();

@@ -174,7 +174,7 @@ impl PinnedRead {
     fn stored(&self, table: &Table) -> Result<Option<(SchemaVersion, Scan)>, QueryError> {
         let view = self.views.tables.iter().find(|pinned| pinned.table.id == table.id);
         let view = view.filter(|view| view.stored <= Some(table.stored_version()));
-        Ok(view.ok_or_else(|| QueryError::Altered(table.name.clone()))?.scan(&self.views.shown, &self.buffered, None))
+        Ok(view.ok_or_else(|| QueryError::Altered(table.name.clone()))?.scan(&self.views.shown, &self.buffered))
     }
 
     async fn run(&self, sql: String) -> Result<QueryStream, QueryError> {

@@ -76,10 +76,7 @@ impl QuerySession {
 
     fn create_view(&self, place: usize) -> Result<(), Fault> {
         let (view, indexed) = (&self.views.tables[place], self.indexed.get(&place).map(Vec::as_slice));
-        let mut select = view::select(&view.table, view.scan(&self.views.shown, &self.buffered, indexed));
-        if let Some(rows) = self.unapplied.get(&place) {
-            select = format!("{select} UNION ALL {}", rows.scan.select(&view.table));
-        }
+        let select = view.select(&self.views.shown, &self.buffered, self.unapplied.get(&place), indexed);
         view::create(&self.connection, &view.table, &select)
     }
 

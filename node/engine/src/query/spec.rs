@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftduck_duckdb::QueryTable;
+use raftduck_model::indexed_expression::IndexedExpression;
 use raftduck_model::{CommittedAppend, PartitionId, Table, TableId};
 use raftduck_txn::{TableSnapshot, Visibility};
 
@@ -16,6 +17,9 @@ pub struct QuerySpec {
     pub is_one_select: bool,
     /// The definitions of the tables that `sql` names, in the versions to use.
     pub tables: Vec<Table>,
+    /// The further columns of some of these tables, by the tables' names. The store itself sets them: see
+    /// [`crate::StoreOptions::read_expressions`].
+    pub expressions: BTreeMap<String, Vec<(String, IndexedExpression)>>,
     /// Read only the rows of these partitions. `None` reads all partitions that the store holds. Naming all of them
     /// costs nothing, and excludes partitions that are added meanwhile.
     pub partitions: Option<Vec<PartitionId>>,
@@ -53,6 +57,7 @@ impl QuerySpec {
             sql: sql.into(),
             is_one_select: false,
             tables,
+            expressions: BTreeMap::new(),
             partitions: None,
             query_tables: Vec::new(),
             unapplied: Vec::new(),

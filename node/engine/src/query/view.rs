@@ -64,6 +64,11 @@ pub(crate) fn create(connection: &Connection, table: &Table, select: &str) -> Re
 /// The physical table may be older than the definition, or not exist: no log of this store has named this version yet.
 /// The view then converts its rows. If the definition ends in hidden columns or those of changes, the view has them too.
 pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, Scan)>) -> String {
+    select_with(table, stored, &[])
+}
+
+/// The same with further items, for a physical table whose rows need no conversion.
+pub(super) fn select_with(table: &Table, stored: Option<(SchemaVersion, Scan)>, items: &[String]) -> String {
     let (values, from) = match stored {
         Some((stored, relation)) => {
             let (mut visible, mut carried) = (table.clone(), HIDDEN_COLUMNS.to_vec());
@@ -80,7 +85,7 @@ pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, Scan)>) -> St
         }
     };
     let column = |(value, column): (&String, &Column)| format!("{value} AS {}", quoted(&column.name));
-    let columns: Vec<String> = values.iter().zip(&table.columns).map(column).collect();
+    let columns: Vec<String> = values.iter().zip(&table.columns).map(column).chain(items.iter().cloned()).collect();
     format!("SELECT {} {from}", columns.join(", "))
 }
 

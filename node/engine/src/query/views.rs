@@ -8,9 +8,11 @@ use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table};
 
 use super::buffered::BufferedRows;
 use super::changes::Changes;
+use super::expressions::ViewExpressions;
 use super::snapshot::Filter;
 use super::spec::QuerySpec;
-use super::view::Shown;
+use super::unapplied::UnappliedRows;
+use super::view::{self, Shown};
 use crate::scan::Scan;
 use crate::store::shared::Shared;
 use crate::table_rows::{NO_ROWID, STORED_COLUMNS, TableRows};
@@ -37,6 +39,7 @@ pub(crate) struct TableView {
     buffered: Option<Arc<Table>>,
     /// Whether it has further rows in [`QuerySpec::unapplied`].
     pub has_unapplied: bool,
+    pub expressions: Option<ViewExpressions>,
 }
 
 impl Views {
@@ -89,34 +92,86 @@ impl TableView {
             changes,
             buffered: shared.buffer.definition(table.id),
             has_unapplied: spec.unapplied.iter().any(|entry| entry.table == table.id),
+            expressions: ViewExpressions::current(shared, spec, table),
         }
     }
 
-    /// The version of the physical table and the rows that the query sees, if there is one. Of the file, it needs only the
-    /// rows that meet one of the conditions in `indexed`.
-    pub(super) fn scan(
+    /// The version of the physical table and the rows that the query sees, if there is one.
+    pub(super) fn scan(&self, shown: &Shown, buffered: &[BufferedRows]) -> Option<(SchemaVersion, Scan)> {
+        self.scan_where(shown, buffered, None, None)
+    }
+
+    fn scan_where(
         &self,
         shown: &Shown,
         buffered: &[BufferedRows],
         indexed: Option<&[String]>,
+        condition: Option<String>,
     ) -> Option<(SchemaVersion, Scan)> {
-        let (version, file) = (self.stored?, || Scan::of(self.rows.file()));
         let buffered = buffered.iter().find_map(|rows| rows.select(self.table.id));
+        Some((self.stored?, self.at_snapshot(shown, self.live(shown, indexed, condition, buffered))))
+    }
+
+    /// Its SELECT. Of the file, it needs only the rows that meet one of the conditions in `indexed`.
+    pub(super) fn select(
+        &self,
+        shown: &Shown,
+        buffered: &[BufferedRows],
+        unapplied: Option<&UnappliedRows>,
+        indexed: Option<&[String]>,
+    ) -> String {
+        let stored = self.expressions.as_ref().and_then(|it| it.stored.as_ref());
+        let lacks_values = stored.map(|stored| format!("{} IS NULL", stored.newest));
+        let mut select = view::select(&self.table, self.scan_where(shown, buffered, indexed, lacks_values));
+        if let Some(rows) = unapplied {
+            select = format!("{select} UNION ALL {}", rows.scan.select(&self.table));
+        }
+        if let Some(expressions) = &self.expressions {
+            select = format!("SELECT *, {} FROM ({select})", expressions.computed.join(", "));
+        }
+        // DuckDB reads a column for all rows of a scan. So only a scan of their own spares these rows the source.
+        if let Some((stored, version)) = stored.zip(self.stored) {
+            let live = self.live(shown, indexed, Some(format!("{} IS NOT NULL", stored.newest)), None);
+            let live = live.filter_all(self.filter.as_ref().map(|filter| &filter.live));
+            let first = view::select_with(&self.table, Some((version, live)), &stored.values);
+            select = format!("{first} UNION ALL {select}");
+        }
+        select
+    }
+
+    /// The rows that are not deleted: those of the file that meet the conditions, and the buffered ones.
+    fn live(
+        &self,
+        shown: &Shown,
+        indexed: Option<&[String]>,
+        condition: Option<String>,
+        buffered: Option<String>,
+    ) -> Scan {
+        let file = || Scan::of(self.rows.file()).filter_all(&condition);
         let scans = match indexed {
             None => vec![file()],
             Some([]) => vec![file().filter("false")],
             Some(conditions) => conditions.iter().map(|condition| file().filter(condition)).collect(),
         };
-        let all = if indexed.is_none() && buffered.is_none() {
+        let columns = if buffered.is_some() { STORED_COLUMNS } else { "*" };
+        let all = if indexed.is_none() && buffered.is_none() && condition.is_none() {
             file()
         } else {
-            Scan::union(scans.iter().map(|scan| scan.select("*, rowid")).chain(buffered))
+            Scan::union(scans.iter().map(|scan| scan.select(format!("{columns}, rowid"))).chain(buffered))
         };
-        let visible = |rows: Scan| self.rows.aliases.resolve(shown.restrict(rows));
-        let live = visible(self.rows.live_in(all.to_string()));
+        self.visible(shown, self.rows.live_in(all.to_string()))
+    }
+
+    fn visible(&self, shown: &Shown, rows: Scan) -> Scan {
+        self.rows.aliases.resolve(shown.restrict(rows))
+    }
+
+    /// The rows that the query sees, of these and the deleted ones.
+    fn at_snapshot(&self, shown: &Shown, live: Scan) -> Scan {
+        let visible = |rows| self.visible(shown, rows);
         if let Some(changes @ Changes { after: Some(after), .. }) = &self.changes {
             let deleted = self.rows.deleted(changes.first_write()).map(visible);
-            return Some((version, changes.since(*after, &live, deleted.as_ref())));
+            return changes.since(*after, &live, deleted.as_ref());
         }
         let mut rows = live.filter_all(self.filter.as_ref().map(|filter| &filter.live));
         if let Some((condition, past)) =
@@ -125,6 +180,6 @@ impl TableView {
             let deleted = visible(past).filter(condition).select(format!("{STORED_COLUMNS}, {NO_ROWID}"));
             rows = Scan::union([rows.select(format!("{STORED_COLUMNS}, rowid")), deleted]);
         }
-        Some((version, self.changes.as_ref().map(|changes| changes.of_snapshot(&rows)).unwrap_or(rows)))
+        self.changes.as_ref().map(|changes| changes.of_snapshot(&rows)).unwrap_or(rows)
     }
 }

@@ -353,7 +353,7 @@ pub(crate) fn append_rows(
     let (layout, hidden) = (physical.layout(sent.version), relation.hidden().len());
     let rows = physical_rows(manifest.partition, &layout, hidden - 1, sent.columns.len(), batch)?;
     let rows = shared.schemas.pads.pad(sent.id, rows, hidden)?;
-    conversion::append(connection, relation, &physical.definition, &layout.definition, &rows)
+    conversion::append(connection, relation, physical, &layout.definition, &rows)
 }
 
 fn part_column(part: PartitionId, rows: usize) -> (Arc<Field>, ArrayRef) {

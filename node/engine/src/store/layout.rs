@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
+use raftduck_model::indexed_expression::IndexedExpression;
 use raftduck_model::{ColumnId, TableId};
 
 /// When a store compacts its tables.
@@ -32,5 +33,13 @@ impl FromStr for Compaction {
 /// The tables to compact, each with its [`raftduck_model::Table::sort_key`].
 pub type SortKeys = BTreeMap<TableId, Vec<ColumnId>>;
 
-/// All tables of the catalog, each with its [`raftduck_model::Table::indexed_keys`].
-pub type IndexKeys = BTreeMap<TableId, Vec<Vec<ColumnId>>>;
+/// What is built for one table.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TableIndexes {
+    /// See [`raftduck_model::Table::indexed_keys`].
+    pub keys: Vec<Vec<ColumnId>>,
+    pub expressions: Vec<IndexedExpression>,
+}
+
+/// It has all tables of the catalog.
+pub type IndexKeys = BTreeMap<TableId, TableIndexes>;

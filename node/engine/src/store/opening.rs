@@ -16,6 +16,7 @@ use crate::apply::aliases::Aliases;
 use crate::apply::catalog::{Catalog, KnownSchemas, staging_id};
 use crate::apply::keys::KeyIndex;
 use crate::apply::schema_change;
+use crate::expression_columns::ExpressionColumns;
 use crate::query::view;
 use crate::relation::Relation;
 use crate::spans::{self, SpansByTable};
@@ -180,12 +181,15 @@ fn read_file(file: &Path, options: &StoreOptions) -> Result<OpenedFile, Fault> {
     catalog.learned.pasts.write().clone_from(&pasts);
     let widths = view::physical_columns(&connection)?;
     for (id, table) in system_tables::read_tables(&connection)? {
-        let present = widths.get(&id.physical_name()).copied().unwrap_or_default();
+        let mut physical = schema_change::open_physical(&connection, &table)?;
+        let expressions = ExpressionColumns::read(&connection, id)?;
+        let present = widths.get(&id.physical_name()).map_or(0, |width| width.saturating_sub(expressions.0.len()));
         for relation in Relation::all_of(id, &pasts) {
             schema_change::narrow_physical(&connection, relation, &table, present)?;
             catalog.learned.pads.look(&connection, relation)?;
         }
-        catalog.set_physical(schema_change::open_physical(&connection, &table)?);
+        physical.expressions = expressions.retain(&connection, id, |_| present <= table.columns.len())?;
+        catalog.set_physical(physical);
     }
     for (part, table, version) in system_tables::read_versions(&connection)? {
         catalog.learn(part, table, version);

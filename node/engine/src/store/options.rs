@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftduck_duckdb::{resources, system_memory};
+use raftduck_model::indexed_expression::{IndexedTable, RewrittenQuery, Translate};
 use raftduck_model::lookup::Lookup;
 use raftduck_model::meta::LEVEL;
 use raftduck_model::{Table, limits};
@@ -80,6 +81,8 @@ pub struct StoreOptions {
     pub available_memory: fn() -> Option<u64>,
     /// Reads a query's syntax tree, with its tables and those that come with it. Without this, queries use no index.
     pub find_lookups: fn(&str, &[Table], &[&Table]) -> Vec<Lookup>,
+    /// Has a query read the values of indexed expressions, with the functions that parse and unparse SQL.
+    pub read_expressions: fn(&str, &[IndexedTable<'_>], Translate<'_>, Translate<'_>) -> Option<RewrittenQuery>,
     pub on_halt: HaltHook,
 }
 
@@ -115,6 +118,7 @@ impl StoreOptions {
             level: LEVEL,
             available_memory: system_memory::available_bytes,
             find_lookups: |_, _, _| Vec::new(),
+            read_expressions: |_, _, _, _| None,
             on_halt,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{UInt32Type, UInt64Type};
 use duckdb::Connection;
-use raftduck_duckdb::{Fault, insert};
+use raftduck_duckdb::Fault;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{LogId, PartitionId, Table};
 use raftduck_rows::batch::value_bytes;
@@ -105,7 +105,11 @@ impl Shared {
         tracing::debug!(table = %definition.id, %part, rows = run.rows, is_final = flushed_run.is_some(), "flushing");
         let _early = EarlyCompression::begin(connection)?;
         let ((), committed) = self.commit(connection, || {
-            insert::append_all(connection, &definition.id.physical_name(), sorted.as_ref().unwrap_or(batches))?;
+            self.schemas.expressions(definition.id).append(
+                connection,
+                definition,
+                sorted.as_ref().unwrap_or(batches),
+            )?;
             self.check_memory(connection, bytes as u64)
         })?;
         self.buffer.remove(Flushed { table: definition.id, part, rows: run.rows as u64, run: flushed_run });

@@ -55,7 +55,7 @@ fn open_eager(folder: &Path) -> Store {
     };
     let store = Store::open(&folder.join("rows"), options).unwrap();
     store.set_sort_keys([(events().id, vec![ColumnId(1)])].into());
-    store.set_indexes([(events().id, vec![vec![ColumnId(0)]])].into());
+    store.set_indexes(indexes(vec![vec![ColumnId(0)]]));
     store
 }
 
@@ -614,4 +614,8 @@ proptest! {
     fn snapshots_and_outcomes_are_those_of_a_model(steps in prop::collection::vec((0..3_u8, step()), 50..60)) {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(check_steps(steps));
     }
+}
+
+fn indexes(keys: Vec<Vec<ColumnId>>) -> raftduck_engine::IndexKeys {
+    [(events().id, raftduck_engine::TableIndexes { keys, expressions: Vec::new() })].into()
 }

@@ -356,13 +356,16 @@ impl Batch<'_> {
     }
 
     /// Adds or replaces the table, if the cluster can hold its definition.
-    fn put_table(&mut self, table: Table) -> Result<(), MetaError> {
+    fn put_table(&mut self, mut table: Table) -> Result<(), MetaError> {
         self.applied.table = Some(table.id);
         let old = self.catalog.tables.get(&table.id);
         if old == Some(&table) {
             return Ok(());
         }
         old.map_or(Ok(()), |old| self.catalog.check_histories(old, Some(&table)))?;
+        if Feature::Relaxations.is_at(self.level) && old.is_some_and(|old| table.may_keep_more_than(old)) {
+            table.relaxations = table.relaxations.saturating_add(1);
+        }
         table.feature().map_or(Ok(()), |feature| feature.require(self.level))?;
         if Feature::BoundedDefinitions.is_at(self.level) {
             let replaced = old.map_or(0, Table::definition_bytes);

@@ -76,6 +76,7 @@ impl Table {
             options,
             history,
             renames,
+            relaxations,
             time_travel,
             lineage,
         } = self;
@@ -88,6 +89,7 @@ impl Table {
             && options.is_empty()
             && is_default(history)
             && *renames == 0
+            && *relaxations == 0
             && time_travel.is_none()
             && lineage.is_none()
             && columns.iter().all(Column::is_compact)

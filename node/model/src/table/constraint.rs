@@ -35,7 +35,7 @@ pub struct ForeignKey {
     pub options: Vec<String>,
 }
 
-/// Stores build filters for it: see [`Constraint::indexed_keys`]. One that is unique is enforced like a constraint.
+/// Stores build filters for its columns, and keep [`crate::indexed_expression`]s. One that is unique is enforced like a constraint.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Index {
     pub is_unique: bool,

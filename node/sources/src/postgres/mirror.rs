@@ -290,7 +290,10 @@ impl Mirror {
             let savepoint = client.savepoint().await?;
             let fitted = schema::fit(client, &self.qualified(&target.name), Some(&earlier), &target.upstream).await;
             match savepoint.end(fitted).await? {
-                Ok(table) => target.applier.iter_mut().for_each(|applier| applier.sink.table = table.clone()),
+                Ok(table) => {
+                    target.applier.iter_mut().for_each(|applier| applier.sink.table = table.clone());
+                    target.status.definition.iter_mut().for_each(|(version, _)| *version = table.version);
+                }
                 Err(error) => {
                     target.doubt(error.to_string());
                     return Ok(());

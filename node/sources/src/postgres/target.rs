@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use raftduck_model::Table;
+use raftduck_model::{SchemaVersion, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -50,6 +50,9 @@ pub(super) struct Status {
     /// Its columns before they were last altered. Changes that were committed before `altered_at` may have them so.
     pub earlier: Vec<Column>,
     pub altered_at: Lsn,
+    /// The copy's [`Table::version`] and [`Table::relaxations`] when it last had all rows. They also tell of a change that
+    /// was undone before the source looked, or while it did not run.
+    pub definition: Option<(SchemaVersion, u64)>,
 }
 
 pub(super) struct Target {
@@ -128,7 +131,8 @@ impl Target {
 
     /// Notes that the copy has the rows and the columns of its upstream.
     pub(super) fn resume(&mut self, applier: Applier) {
-        self.status = Status { columns: Some(self.upstream.columns.clone()), ..Status::default() };
+        let (columns, definition) = (Some(self.upstream.columns.clone()), Some(definition_of(&applier.sink.table)));
+        self.status = Status { columns, definition, ..Status::default() };
         (self.applier, self.failures) = (Some(applier), 0);
     }
 
@@ -169,7 +173,8 @@ impl Target {
         match copy {
             None if self.has_copy() => *self = Self { name: self.name.clone(), ..Self::new(self.upstream.clone()) },
             Some(table) if !self.needs_repair() => {
-                let is_same = old.as_ref().is_none_or(|old| has_same_rows(&old.sink.table, table));
+                let is_same = *self.status.definition.get_or_insert(definition_of(table)) == definition_of(table)
+                    && old.as_ref().is_none_or(|old| has_same_rows(&old.sink.table, table));
                 let (copied_at, pending, partitions) =
                     old.map(|it| (it.copied_at, it.pending, it.partitions)).unwrap_or_default();
                 self.applier = Applier::new(&self.upstream, table.clone().into(), copied_at).filter(|_| is_same);
@@ -200,10 +205,13 @@ impl Target {
     }
 }
 
-/// Whether a change of a copy's definition has left its rows as they have to be.
+fn definition_of(table: &Table) -> (SchemaVersion, u64) {
+    (table.version, table.relaxations)
+}
+
+/// Whether a change of a copy's definition has left its rows as they have to be. Below level 10, no relaxation is counted.
 fn has_same_rows(old: &Table, new: &Table) -> bool {
-    let kept_for = |table: &Table| table.retention().map_or(Duration::MAX, |retention| retention.age);
-    (old.id, old.version) == (new.id, new.version) && kept_for(old) >= kept_for(new)
+    old.id == new.id && !new.may_keep_more_than(old)
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    fn as_expr(self) -> Option<&'a Expr> {
+    pub(crate) fn as_expr(self) -> Option<&'a Expr> {
         if let Self::Expr(expr) = self { Some(expr) } else { None }
     }
 

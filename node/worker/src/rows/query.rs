@@ -58,6 +58,7 @@ pub(crate) async fn query(
     let held = statement.partitions.len();
     let encode: Encode = if statement.is_divided { Pieces::uncompressed } else { Pieces::of };
     let mut spec = QuerySpec {
+        expressions: Default::default(),
         sql: statement.sql,
         is_one_select: statement.checked_by == raftduck_duckdb::build(),
         tables: statement.tables,

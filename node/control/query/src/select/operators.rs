@@ -49,7 +49,10 @@ fn text(operator: &Operator, table: Option<&Table>) -> String {
     let list = |name: &str, separator: &str| {
         let is_hidden = |value: &&str| words(value).any(|word| HIDDEN_COLUMNS.contains(&word) || word == "_del");
         let values = detail(name).lines().filter(|value| !is_hidden(value));
-        values.map(|value| with_column_names(value, table)).collect::<Vec<_>>().join(separator)
+        values
+            .map(|value| with_column_names(&with_stored_expressions(value), table))
+            .collect::<Vec<_>>()
+            .join(separator)
     };
     let kind = operator.kind.to_lowercase().replace('_', " ");
     let (head, tail) = match operator.kind.as_str() {
@@ -85,6 +88,19 @@ fn is_in_word(character: char) -> bool {
 /// The words of an expression, outside of its strings.
 fn words(expression: &str) -> impl Iterator<Item = &str> {
     expression.split('\'').step_by(2).flat_map(|code| code.split(|character| !is_in_word(character)))
+}
+
+/// A store's file has the values of an indexed expression under the name `c0:hash:SQL`.
+fn with_stored_expressions(expression: &str) -> String {
+    let is_hash = |text: &str| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let (mut shown, mut rest) = (String::new(), expression);
+    while let Some((before, after)) = rest.split_once(':') {
+        (shown, rest) = match after.split_once(':').filter(|(hash, _)| is_hash(hash)) {
+            Some((_, sql)) => (shown + before.trim_end_matches(is_in_word) + "stored ", sql),
+            None => (shown + before + ":", after),
+        };
+    }
+    shown + rest
 }
 
 /// A store's file has a column under its id, as `c0`.

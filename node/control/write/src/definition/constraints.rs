@@ -2,9 +2,9 @@
 
 use raftduck_model::Feature;
 use raftduck_model::catalog::ObjectKind;
-use raftduck_model::ident::quote;
+use raftduck_model::ident::{mentions, quote};
 use raftduck_model::table::{Constraint, ConstraintKind, ForeignKey, Index, IndexKey};
-use raftduck_model::{ColumnId, Table};
+use raftduck_model::{ColumnId, ColumnType, Table};
 use raftduck_query::{Execution, StatementError};
 use raftduck_sql::constraints::{self, default_name, template};
 use raftduck_sql::head::{ClauseKind, ConstraintClause};
@@ -60,8 +60,8 @@ pub(crate) fn resolve(
     let Constraint { name, kind, .. } = &constraint;
     match kind {
         ConstraintKind::Index(_) if !work.control.view().meta.has(Feature::Indexes) => notices.add(NO_INDEX),
-        ConstraintKind::Index(_) if constraint.indexed_keys(table).is_empty() => notices.add(format!(
-            "index {name:?} speeds up no query: only columns of integers, texts, UUIDs and dates are looked up"
+        ConstraintKind::Index(_) if !is_built(&constraint, table) => notices.add(format!(
+            "index {name:?} speeds up no query: it needs integers, texts, UUIDs, dates or fields of a JSON column"
         )),
         ConstraintKind::ForeignKey(_) if clause.options.contains(&"NOT ENFORCED") => {}
         ConstraintKind::ForeignKey(_) => {
@@ -73,6 +73,16 @@ pub(crate) fn resolve(
         _ => {}
     }
     Ok(constraint)
+}
+
+/// Only stores parse expressions, so this may take one for useful that is not.
+fn is_built(index: &Constraint, table: &Table) -> bool {
+    let is_of = |kind| index.positions(table).into_iter().any(|position| table.columns[position].kind == kind);
+    let is_kept = |key: &IndexKey| {
+        let reads_json = key.expression.contains("->") || mentions(&key.expression, "json_extract");
+        is_of(if reads_json { ColumnType::Json } else { ColumnType::Varchar })
+    };
+    !index.indexed_keys(table).is_empty() || raftduck_sql::expression_keys(index).any(is_kept)
 }
 
 fn referenced_columns(target: &Table, named: &[String]) -> Result<Vec<String>, StatementError> {

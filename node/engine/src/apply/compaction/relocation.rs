@@ -120,7 +120,7 @@ impl Relocation {
         let mut is_committing = false;
         let written = write::atomically(connection, || {
             if let Some(run) = moved {
-                tail.relocate(run, order)?;
+                tail.relocate(run, &shared.schemas.expressions(table.id).moved(), order)?;
             }
             after.progress.write(connection, table.id, part, order)?;
             // No other transaction may take the memory between the check and the commit.

@@ -70,10 +70,10 @@ impl Tail<'_> {
     }
 
     /// Moves the run to the end of the table, in the current transaction. No checkpoint may have run since it was found.
-    pub(super) fn relocate(&self, run: Run, order: &str) -> Result<(), Fault> {
+    pub(super) fn relocate(&self, run: Run, columns: &str, order: &str) -> Result<(), Fault> {
         let (name, rows) = (self.table.id.physical_name(), self.rows_of(run));
         // With this LIMIT, one thread writes all rows. Several would each end with a row group that is not full.
-        let copy = format!("INSERT INTO store.main.{name} SELECT * {rows} ORDER BY {order} LIMIT 100%");
+        let copy = format!("INSERT INTO store.main.{name} SELECT {columns} {rows} ORDER BY {order} LIMIT 100%");
         let copied = self.connection.execute(&copy, [])? as u64;
         let deleted = self.connection.execute(&format!("DELETE {rows}"), [])? as u64;
         if [copied, deleted] != [run.rows; 2] {

@@ -158,7 +158,8 @@ impl Deletion {
 
     /// How many of the rows exist.
     pub(super) fn count(&self, connection: &Connection) -> Result<u64, Fault> {
-        self.aggregate(connection, "count(*)")
+        // For `count(*)`, DuckDB would first try to answer from statistics, which takes ten times as long as to skip by them.
+        self.aggregate(connection, "coalesce(sum(1), 0)::UBIGINT")
     }
 
     /// The number of row groups that have some of the rows, if all groups are full.

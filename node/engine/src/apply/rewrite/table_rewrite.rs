@@ -23,9 +23,10 @@ pub(in crate::apply) struct TableRewrite {
     /// See [`super::key_check::Replaced::keys`].
     pub(super) keys: Option<(SoughtKeys, Vec<u64>)>,
     pub(super) deletions: Vec<(Deletion, Option<SortHint>)>,
-    /// The deletions that only hide their rows.
-    pub(super) hidden: Vec<(Deletion, Vec<HiddenSpan>)>,
-    /// The numbers of rows that are listed, in spans, and found by their keys.
+    pub(super) hidden: Vec<HiddenSpan>,
+    /// The deletions that only hide their rows, and may have lost some.
+    pub(super) counted: Vec<Deletion>,
+    /// The numbers of rows that have to be found: listed ones and those in spans. And of those that were found by their keys.
     pub(super) listed: usize,
     pub(super) spanned: usize,
     pub(super) replaced: usize,
@@ -64,10 +65,10 @@ impl TableRewrite {
                 deletion.delete(connection, shape, hint.as_ref())?
             };
         }
-        for (deletion, hidden) in &self.hidden {
+        for deletion in &self.counted {
             found += deletion.count(connection)? as usize;
-            hidden.iter().try_for_each(|span| spans::insert(connection, self.definition.id, span))?;
         }
+        self.hidden.iter().try_for_each(|span| spans::insert(connection, self.definition.id, span))?;
         if found == self.listed + self.spanned { Ok(()) } else { Err(Fault::Statement(OVERTAKEN.into())) }
     }
 

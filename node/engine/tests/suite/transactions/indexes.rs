@@ -47,7 +47,7 @@ async fn an_index_skips_segments_and_is_built_again_if_its_file_is_damaged() {
 #[tokio::test]
 async fn a_replay_finds_keys_that_were_gone_when_the_index_was_built() {
     let mut replica = Replica::new().await;
-    replica.store.set_indexes([(events().id, Vec::new())].into());
+    replica.store.set_indexes(indexes(Vec::new()));
     replica.add(insert(&events(), 0, &rows(0, 3))).await;
     replica.store.checkpoint().await.unwrap();
     replica.store.expect_cut(Duration::from_secs(600)).await;
@@ -55,7 +55,7 @@ async fn a_replay_finds_keys_that_were_gone_when_the_index_was_built() {
     replica.upsert(None, &batch(1..3, 7, 1), OnConflict::Fail).await;
     replica.delete(None, RowIds::new(vec![(2, 1), (2, 2)])).await;
     replica.expire(replica.stamp()).await;
-    replica.store.set_indexes([(events().id, vec![vec![ColumnId(0)]])].into());
+    replica.store.set_indexes(indexes(vec![vec![ColumnId(0)]]));
     while std::fs::read_dir(replica.folder.path().join("rows/indexes")).unwrap().next().is_none() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

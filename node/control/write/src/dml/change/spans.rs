@@ -53,14 +53,21 @@ impl Search<'_> {
     async fn find_rounds(&self) -> Result<Rounds, StatementError> {
         // The same number of rows means the same rows only where no open transaction has added any.
         let settled = settled_index(self.work, &self.table).await?.unwrap_or(u64::MAX);
-        let select =
-            format!("SELECT coalesce(min(_idx), 0), coalesce(max(_idx), 0), count(*) {} AND", self.rows(0, settled));
-        let [first, last, matches] = self.numbers(&self.around_condition(&select, "")).await?.pop().unwrap_or_default();
-        let least = self.work.control.limits.min_span_rows;
-        if matches < least.max(1) {
-            return Ok(Rounds::new());
+        let (least, hides) = (self.work.control.limits.min_span_rows.max(1), self.view.meta.has(Feature::HiddenSpans));
+        if hides && self.head.filter.is_none() {
+            let rows = self.count_rows(0, settled).await?;
+            let are_many = rows.values().sum::<u64>() >= least;
+            return Ok(Rounds::from_iter(are_many.then(|| self.common_span(0..=settled, rows))));
         }
-        if !self.view.meta.has(Feature::HiddenSpans) {
+        let select = format!("SELECT _idx {} AND", self.rows(0, settled));
+        let [lowest, highest] =
+            ["", "DESC"].map(|order| self.around_condition(&select, &format!("ORDER BY _idx {order} LIMIT 1")));
+        let enough = self.around_condition(&format!("SELECT count(*) FROM ({select}"), &format!("LIMIT {least})"));
+        let found = tokio::try_join!(self.numbers(&lowest), self.numbers(&highest), self.numbers(&enough))?;
+        let (&[[first]], &[[last]], true) = (&*found.0, &*found.1, found.2 == [[least]]) else {
+            return Ok(Rounds::new());
+        };
+        if !hides {
             return Ok(rounds(&self.mixed_blocks(first, last).await?));
         }
         // All partitions begin with the same span, so that one comparison hides it.
@@ -76,24 +83,23 @@ impl Search<'_> {
 
     /// The `_idx` before which all rows in this range match, and how many these are in each partition.
     async fn leading_matches(&self, first: u64, last: u64) -> Result<(u64, RowCounts), StatementError> {
-        if self.head.filter.is_none() {
-            return Ok((last + 1, self.count_rows(first, last + 1).await?));
-        }
         // With NOT, the statistics of row groups answer. But it overlooks rows for which the condition is NULL.
         let end = self.first_with(first, last, "NOT", "").await?;
-        let rows = self.count_rows(first, end).await?;
+        let rows = self.count_rows(first, end.saturating_sub(1)).await?;
         let select = format!("SELECT count(*) {} AND", self.rows(first, end.saturating_sub(1)));
         // Settled rows only get fewer. So if as many match later, all of them did.
         if self.numbers(&self.around_condition(&select, "")).await? == [[rows.values().sum::<u64>()]] {
             return Ok((end, rows));
         }
         let end = self.first_with(first, last, "", "IS NOT TRUE").await?;
-        Ok((end, self.count_rows(first, end).await?))
+        Ok((end, self.count_rows(first, end.saturating_sub(1)).await?))
     }
 
-    async fn count_rows(&self, first: u64, end: u64) -> Result<RowCounts, StatementError> {
+    async fn count_rows(&self, first: u64, last: u64) -> Result<RowCounts, StatementError> {
         let mut sql = self.with_clause();
-        sql.push(&format!("SELECT _part, count(*) {} GROUP BY _part", self.rows(first, end.saturating_sub(1))));
+        // DuckDB groups small integers row by row, and other values a constant vector at a time.
+        let rows = self.rows(first, last);
+        sql.push(&format!("SELECT _part::DOUBLE::UBIGINT, count(*) {rows} GROUP BY _part::DOUBLE"));
         Ok(self.numbers(&sql).await?.into_iter().map(|[part, rows]| (PartitionId(part as u32), rows)).collect())
     }
 
