@@ -40,7 +40,7 @@ mod using;
 mod values;
 mod whole;
 
-pub use by_row::{is_by_row, not_a_row_value};
+pub use by_row::{compared_columns, is_by_row, not_a_row_value};
 pub use cut::{Cut, Division, GroupEstimate, SplitContext, TableStatistics, cut};
 pub use early::{EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, early_subqueries, has_early_subqueries};
 pub use incremental::{IncrementalQuery, split_incremental};

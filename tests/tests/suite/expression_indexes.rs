@@ -96,7 +96,8 @@ impl Twins {
     fn read(&self, relation: &str) -> duckdb::Result<(Vec<String>, Vec<String>)> {
         let texts =
             |sql: String| self.plain.prepare(&sql)?.query_map([], |row| row.get(0))?.collect::<Result<Vec<_>, _>>();
-        let rows = format!("SELECT [*COLUMNS(*)::VARCHAR]::VARCHAR FROM {relation} ORDER BY 1");
+        let rows =
+            format!("SELECT texts::VARCHAR FROM (SELECT COLUMNS(*)::VARCHAR FROM {relation}) AS texts ORDER BY 1");
         Ok((texts(format!("SELECT column_name FROM (DESCRIBE FROM {relation})"))?, texts(rows)?))
     }
 

@@ -128,7 +128,7 @@ impl<'a> RowChange<'a> {
 
     /// Checks the statement, and finds out in which ways it may search again.
     async fn analyse(&mut self) -> Result<(), StatementError> {
-        let Analysis { is_by_row, reads_itself } = self.search.analyse().await?;
+        let Analysis { is_by_row, reads_itself, .. } = self.search.analyse().await?;
         match &self.search.head.merge {
             Some(merge) => self.by_partition = !reads_itself && merge::merges_by_partition(&self.search, merge).await?,
             None => (self.by_row, self.by_partition, self.is_resumable) = (is_by_row, is_by_row, !reads_itself),

@@ -28,6 +28,15 @@ async fn old_rows_are_deleted_once_and_alike_on_all_replicas() -> Result<()> {
     ensure!(rows(&client, "SELECT count(*)::INTEGER, min(k)::INTEGER FROM t").await? == json!([[10_001, 70_007]]));
     check::replicas_are_equal(&cluster, "t").await?;
 
+    // The same for a NULL in the column itself.
+    client.ddl("CREATE TABLE u (k BIGINT)").await?;
+    for from in (0..100_000).step_by(20_000) {
+        let insert = format!("INSERT INTO u SELECT nullif(range, 50005) FROM range({from}, {from} + 20000)");
+        client.insert_sql(&SqlRequest::new(insert), None).await?;
+    }
+    ensure!(client.insert_sql(&SqlRequest::new("DELETE FROM u WHERE k < 99999"), None).await?.rows == 99_998);
+    ensure!(rows(&client, "SELECT k::INTEGER FROM u ORDER BY k").await? == json!([[99_999], [null]]));
+
     for kind in ["DATE", "TIMESTAMP", "TIMESTAMPTZ", "TIMESTAMP_NS"] {
         client.ddl(&format!("CREATE OR REPLACE TABLE aged (days INTEGER, \"seen at\" {kind})")).await?;
         let insert =

@@ -15,7 +15,7 @@ use raftduck_query::policies::violation;
 use raftduck_query::prepare::spliced::SplicedSql;
 use raftduck_query::{Execution, StatementError, StatementRequest, hidden_columns};
 use raftduck_sql::token::{Token, tokens};
-use raftduck_sql::{Change, Columns, Tree, is_by_row, not_a_row_value};
+use raftduck_sql::{Change, Columns, Tree, compared_columns, is_by_row, not_a_row_value};
 use raftduck_wire::http::{Consistency, Partial};
 
 use crate::computed::Evaluator;
@@ -45,6 +45,8 @@ pub struct Analysis {
     pub is_by_row: bool,
     /// Whether it names its table in another place too.
     pub reads_itself: bool,
+    /// See [`compared_columns`].
+    pub compared: Option<Vec<String>>,
 }
 
 /// Refuses a client's statement that names a hidden column.
@@ -163,21 +165,20 @@ impl<'a> Search<'a> {
             }
             let reads_itself = query.reads(self.table.id);
             if self.head.merge.is_some() {
-                return Ok(Analysis { is_by_row: false, reads_itself });
+                return Ok(Analysis { is_by_row: false, reads_itself, compared: None });
             }
             if query.facts.tables.get(&self.exposed.id) == Some(&Columns::All) {
                 let what = format!("the whole row {:?} as one value in UPDATE and DELETE", self.head.alias);
                 return Err(StatementError::refused(format!("{what} is not supported"), "name its columns"));
             }
             let exposed = self.exposed.clone();
-            let judge = move |scratch: &Scratch| -> Result<bool, StatementError> {
+            let judge = move |scratch: &Scratch| -> Result<Analysis, StatementError> {
                 let tree = Tree::parse(&scratch.parse(&query.sql)?)?;
-                match not_a_row_value(&tree) {
-                    Some(what) => Err(StatementError::statement(what)),
-                    None => Ok(is_by_row(&tree, &exposed)),
-                }
+                not_a_row_value(&tree).map_or(Ok(()), |what| Err(StatementError::statement(what)))?;
+                let compared = compared_columns(&tree, &exposed).map(|it| it.into_iter().map(str::to_owned).collect());
+                Ok(Analysis { is_by_row: is_by_row(&tree, &exposed), reads_itself, compared })
             };
-            Ok(Analysis { is_by_row: self.work.scratch(judge).await??, reads_itself })
+            self.work.scratch(judge).await?
         })
     }
 

@@ -81,11 +81,17 @@ impl Search<'_> {
         Ok(rounds)
     }
 
-    /// The `_idx` before which all rows in this range match, and how many these are in each partition.
+    /// The `_idx` before which all rows in this range match, as the first does, and how many these are in each partition.
     async fn leading_matches(&self, first: u64, last: u64) -> Result<(u64, RowCounts), StatementError> {
-        // With NOT, the statistics of row groups answer. But it overlooks rows for which the condition is NULL.
-        let end = self.first_with(first, last, "NOT", "").await?;
+        // With NOT and IS NULL of a column, the statistics of row groups answer. With IS NOT TRUE, they do not.
+        let (compared, alias) = (self.analyse().await?.compared, quote(&self.head.alias));
+        let nulls = compared.iter().flatten().map(|column| format!(" OR {alias}.{} IS NULL", quote(column)));
+        let end = self.first_with(first, last, "(NOT", &(String::from_iter(nulls) + ")")).await?;
         let rows = self.count_rows(first, end.saturating_sub(1)).await?;
+        if compared.is_some() {
+            return Ok((end, rows));
+        }
+        // That has overlooked the rows for which the condition is NULL.
         let select = format!("SELECT count(*) {} AND", self.rows(first, end.saturating_sub(1)));
         // Settled rows only get fewer. So if as many match later, all of them did.
         if self.numbers(&self.around_condition(&select, "")).await? == [[rows.values().sum::<u64>()]] {
