@@ -119,7 +119,7 @@ impl Twins {
 
     /// Waits until a worker has the values of all rows, and a filter for them.
     async fn await_index(&self, source: &str) -> Result<()> {
-        let explain = format!("EXPLAIN ANALYZE SELECT id FROM {source} WHERE doc->>'plan' = 'gold'");
+        let explain = format!("EXPLAIN ANALYZE SELECT id FROM {source} WHERE doc->>'plan' = 'pro'");
         let is_used = |plan: &String| plan.contains("index on t (json_extract_string(doc") && plan.contains("stored ");
         let plan = async || rows(&self.client, &explain).await.ok().map(|plan| plan.to_string()).filter(is_used);
         wait::until("the index", TIMEOUT, plan).await.map(drop)
