@@ -11,12 +11,13 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
-const INDEXES: [&str; 5] = [
+const INDEXES: [&str; 6] = [
     "(doc->>'plan')",
     "((doc->'user'->>'id')::INTEGER), lower(name)",
     "(doc->'user')",
     "upper(doc->>'plan')",
     "regexp_extract(name, '(')",
+    r"regexp_extract(name, '^\C')",
 ];
 /// All are texts. The last ones are not stored.
 const VALUES: [&str; 11] = [
@@ -69,6 +70,12 @@ const SHAPES: [&str; 19] = [
     "SELECT (SELECT max($a) FROM $t), count(*) FROM t WHERE doc->>'plan' = 'pro'",
     "WITH c AS (SELECT id, name, doc FROM $t WHERE id > 9) SELECT $a, sum(id) FROM c AS e GROUP BY 1",
 ];
+/// They have names that the stored values could hide, or be found by.
+const NAMES: [&str; 3] = [
+    "SELECT main.t.id FROM t WHERE lower(name) = 'ann'",
+    "SELECT unnamed_subquery.* FROM (SELECT name, id FROM t) WHERE lower(name) = 'ann'",
+    r#"SELECT doc->>'plan', id FROM (SELECT id, doc, -id AS "(doc ->> 'plan')" FROM t) ORDER BY "(doc ->> 'plan')" LIMIT 3"#,
+];
 
 struct Twins {
     client: Client,
@@ -102,25 +109,30 @@ impl Twins {
     }
 
     async fn compare(&mut self, queries: usize) -> Result<()> {
-        let file = self.folder.path().join("result.parquet");
         for _ in 0..queries {
             let mut sql = SHAPES[self.random.random_range(0..SHAPES.len())].to_owned();
             for (name, choices) in [("$a", &VALUES[..]), ("$b", &VALUES), ("$t", &SOURCES)] {
                 sql = sql.replace(name, choices.choose(&mut self.random).context("no choice")?);
             }
-            let expected = self.read(&format!("({sql})")).context(sql.clone())?;
-            let found = self.client.bytes(&SqlRequest::new(&sql), media::PARQUET).await.context(sql.clone())?;
-            std::fs::write(&file, found)?;
-            let found = self.read(&format!("read_parquet('{}')", file.display()))?;
-            ensure!(found == expected, "{sql}\n{found:?}\n{expected:?}");
+            self.check(&sql).await?;
         }
         Ok(())
     }
 
+    async fn check(&self, sql: &str) -> Result<()> {
+        let file = self.folder.path().join("result.parquet");
+        let expected = self.read(&format!("({sql})")).context(sql.to_owned())?;
+        let found = self.client.bytes(&SqlRequest::new(sql), media::PARQUET).await.context(sql.to_owned())?;
+        std::fs::write(&file, found)?;
+        let found = self.read(&format!("read_parquet('{}')", file.display()))?;
+        ensure!(found == expected, "{sql}\n{found:?}\n{expected:?}");
+        Ok(())
+    }
+
     /// Waits until a worker has the values of all rows, and a filter for them.
-    async fn await_index(&self, source: &str) -> Result<()> {
-        let explain = format!("EXPLAIN ANALYZE SELECT id FROM {source} WHERE doc->>'plan' = 'pro'");
-        let is_used = |plan: &String| plan.contains("index on t (json_extract_string(doc") && plan.contains("stored ");
+    async fn await_index(&self, source: &str, stored: &str) -> Result<()> {
+        let explain = format!("EXPLAIN ANALYZE SELECT lower(name) FROM {source} WHERE doc->>'plan' = 'pro'");
+        let is_used = |plan: &String| plan.contains("index on t (json_extract_string(doc") && plan.contains(stored);
         let plan = async || rows(&self.client, &explain).await.ok().map(|plan| plan.to_string()).filter(is_used);
         wait::until("the index", TIMEOUT, plan).await.map(drop)
     }
@@ -141,8 +153,15 @@ async fn stored_expressions_change_no_result() -> Result<()> {
         twins.client.ddl(&format!("CREATE INDEX ON t ({index})")).await?;
         twins.compare(5).await?;
     }
-    twins.await_index("even").await?;
+    twins.await_index("even", ", stored lower(name)").await?;
     twins.compare(300).await?;
+    for sql in NAMES {
+        twins.check(sql).await?;
+    }
+    for value in ["lower(DISTINCT name)", "lower(name) FILTER (false)", r"regexp_extract(name, '^\C')"] {
+        let sql = format!("SELECT count({value}) FROM t");
+        ensure!(twins.plain.execute_batch(&sql).is_err() && rows(&twins.client, &sql).await.is_err(), "{sql}");
+    }
 
     let changes = [
         "ALTER TABLE t ADD COLUMN added INTEGER DEFAULT 7",
@@ -162,7 +181,7 @@ async fn stored_expressions_change_no_result() -> Result<()> {
             cluster.kill_all()?;
             cluster.restart().await?;
         }
-        twins.await_index("t").await?;
+        twins.await_index("t", "stored ").await?;
         twins.compare(20).await?;
     }
     check::replicas_are_equal(&cluster, "t").await

@@ -9,6 +9,7 @@ use raftduck_model::{ColumnId, Table, TableId};
 
 /// Projections are between nearly all operators, so they are left out unless they take this fraction of the time.
 const PROJECTION_FRACTION: u32 = 20;
+const STORED: &str = "stored ";
 
 pub(super) struct OperatorLine {
     pub depth: usize,
@@ -65,7 +66,10 @@ fn text(operator: &Operator, table: Option<&Table>) -> String {
                 (None, None) => detail("Function").to_lowercase(),
             };
             let read = operator.rows_scanned.filter(|rows| *rows > 0).map(|rows| format!(" ({rows} rows read)"));
-            (format!("scan {source}{}", read.unwrap_or_default()), list("Filters", " AND "))
+            let stored = detail("Projections").lines().map(with_stored_expressions);
+            let stored = stored.filter(|value| value.starts_with(STORED)).map(|value| with_column_names(&value, table));
+            let stored = String::from_iter(stored.map(|value| format!(", {}", value.trim_end_matches(".value"))));
+            (format!("scan {source}{}{stored}", read.unwrap_or_default()), list("Filters", " AND "))
         }
         "INDEX_FILTER" => {
             let name = table.map_or("", |table| &table.name);
@@ -96,7 +100,7 @@ fn with_stored_expressions(expression: &str) -> String {
     let (mut shown, mut rest) = (String::new(), expression);
     while let Some((before, after)) = rest.split_once(':') {
         (shown, rest) = match after.split_once(':').filter(|(hash, _)| is_hash(hash)) {
-            Some((_, sql)) => (shown + before.trim_end_matches(is_in_word) + "stored ", sql),
+            Some((_, sql)) => (shown + before.trim_end_matches(is_in_word) + STORED, sql),
             None => (shown + before + ":", after),
         };
     }

@@ -22,6 +22,8 @@ use crate::tree::Tree;
 
 /// The names of the added tables and columns begin with it.
 const MARK: &str = "_indexed_";
+/// DuckDB's names for subqueries without an alias begin with it.
+const UNNAMED: &str = "unnamed_subquery";
 /// Each added table is a view that a store has to create.
 const MAX_TABLES: usize = 8;
 /// The recursion goes as deep as the tree's JSON.
@@ -46,7 +48,10 @@ pub fn read_indexed_expressions(
         return None;
     }
     let (mut original, clauses) = (tree.clone(), clause_names_in(&tree));
-    let is_read = |table: &Table| !clauses.iter().any(|name| name.eq_ignore_ascii_case(&table.name));
+    // The added table has the name only as an alias, which `schema.table.column` does not find.
+    let qualified = original.exprs().filter_map(|value| value.column_names().split_last()?.1.get(1..)).flatten();
+    let taken = BTreeSet::from_iter(clauses.iter().chain(qualified).map(|name| name.to_ascii_lowercase()));
+    let is_read = |table: &Table| !taken.contains(&table.name.to_ascii_lowercase());
     let mut rewriter = Rewriter { tables: tables.iter().filter(|(it, _)| is_read(it)).collect(), added: Vec::new() };
     tree.visit_selects(|query| rewriter.rewrite(query));
     if rewriter.added.is_empty() {
@@ -187,7 +192,10 @@ fn used_whole(query: &Select) -> Option<BTreeSet<String>> {
             && value.as_star().is_some_and(|star| star.is_unmodified() && star.pattern.is_none())
     };
     let has_pattern = |value: &Expr| value.is_nameless() && !is_listed(value) && !sorts_by_all(value);
-    let stars = query.exprs().filter(|value| !is_item(value)).filter_map(|value| Some(&*value.as_star()?.relation));
+    // A star among the items can leave the added column out, if it is known which relation it means.
+    let stars = query.exprs().filter_map(|value| {
+        Some(&*value.as_star()?.relation).filter(|name| !is_item(value) || mentions(name, UNNAMED))
+    });
     // A method, as in `t.to_json()`, has its row as a schema.
     let methods = query.exprs().filter_map(|value| Some(&*value.as_call()?.schema));
     let names = query.exprs().map(Expr::column_name).chain(stars).chain(methods);
@@ -196,7 +204,7 @@ fn used_whole(query: &Select) -> Option<BTreeSet<String>> {
 
 fn is_among(relation: &TableRef, names: &BTreeSet<String>) -> bool {
     match relation.exposed_name() {
-        "" => names.iter().any(|name| name.starts_with("unnamed_subquery")),
+        "" => names.iter().any(|name| name.starts_with(UNNAMED)),
         name => names.contains(&name.to_ascii_lowercase()),
     }
 }
@@ -241,8 +249,10 @@ fn source_of(query: &Select, name: &str) -> Option<Vec<String>> {
     item.filter(|_| is_clear).map(|item| item.column_names().to_vec())
 }
 
-/// An item without an alias is named by its text. So each that has changed gets its old text as an alias.
+/// An item without an alias is named by its text. So each that has changed gets its old text as an alias. None if that
+/// alias could hide a column.
 fn keep_names(original: &mut Tree, tree: &mut Tree, unparse: Translate<'_>) -> Option<()> {
+    let columns = BTreeSet::from_iter(original.exprs().flat_map(Expr::column_names).map(|it| it.to_ascii_lowercase()));
     let mut old_items = Vec::new();
     original.visit_selects(|query| old_items.push(query.items.clone()));
     let (mut old_items, mut is_named) = (old_items.into_iter(), true);
@@ -255,7 +265,7 @@ fn keep_names(original: &mut Tree, tree: &mut Tree, unparse: Translate<'_>) -> O
         for (item, old) in query.items.iter_mut().zip(old_items.next().unwrap_or_default()) {
             if item.alias.is_empty() && !item.is_star() && *item != old {
                 item.alias = text(old).unwrap_or_default();
-                is_named &= !item.alias.is_empty();
+                is_named &= !item.alias.is_empty() && !columns.contains(&item.alias.to_ascii_lowercase());
             }
         }
     });

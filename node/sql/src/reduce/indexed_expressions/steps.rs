@@ -38,7 +38,9 @@ pub(super) fn steps_of(value: &Expr) -> Option<(&Expr, Vec<Step>)> {
     let (call, name) = (&function.call, function.call.lower_name());
     // In `column.function()`, the tree has the column as the function's schema.
     let is_plain = matches!(call.schema.as_str(), "" | "main") && call.catalog.is_empty() && !call.names_arguments();
-    match (name.as_str(), Vec::from_iter(call.values().filter(|_| is_plain)).as_slice()) {
+    let is_scalar = !call.distinct && function.filter.is_none() && function.order.items.is_empty();
+    let values = Vec::from_iter(call.values().filter(|_| is_plain && is_scalar && !function.export_state));
+    match (name.as_str(), values.as_slice()) {
         ("json_extract" | "json_extract_path", [json, path]) => field(json, path, Step::Field),
         ("->>" | "json_extract_string" | "json_extract_path_text", [json, path]) => field(json, path, Step::FieldText),
         (known, [text, constants @ ..]) if TEXT_FUNCTIONS.contains(&known) => {
@@ -86,7 +88,8 @@ fn without_cast<'a>(value: &'a Expr, kind: &ColumnType) -> &'a Expr {
 fn constant(value: &Expr) -> Option<String> {
     let constant = value.as_literal()?;
     match constant.kind {
-        LiteralKind::String => Some(literal(&constant.text)),
+        // In a pattern, that is one byte. The function fails for the texts in which it divides a character.
+        LiteralKind::String if !constant.text.contains(r"\C") => Some(literal(&constant.text)),
         LiteralKind::Integer => Some(constant.text.clone()),
         _ => None,
     }
