@@ -148,7 +148,7 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["build"]),
     step(Side, "lint", "lint", minutes(1, 6, 15)),
     step(Side, "deny", "deny", minutes(1, 1, 15)).after(&["clippy"]).unless(no_cargo_deny),
-    step(Side, "drivers", "drivers --short", minutes(10, 15, 35)).after(&["build", "chaos"]).unless(no_installers),
+    step(Side, "drivers", "drivers --short", minutes(18, 25, 55)).after(&["build", "chaos"]).unless(no_installers),
     // It does not run beside the long tests: those count elections, and generating code slows down the stores' disk. It
     // compiles the stores' core again, with overflow checks and assertions.
     step(Background, "simulate", "simulate --test", minutes(10, 20, 60)).after(&["optimised"]),
@@ -161,7 +161,7 @@ pub(super) const STEPS: &[Step] = &[
         .unless(|| no_kubernetes().or_else(no_room))
         .if_changed(KUBERNETES),
     step(Background, "released", "released", minutes(1, 25, 60)).after(&["tutorial"]).if_changed(UPGRADE),
-    step(Main, "upgrade", "upgrade", minutes(3, 3, 40)).after(&["drivers", "released"]).if_changed(UPGRADE),
+    step(Main, "upgrade", "upgrade", minutes(4, 4, 40)).after(&["drivers", "released"]).if_changed(UPGRADE),
     // A process that gets no processor would exceed the fuzzer's time limit for an input.
     step(Background, "fuzz", "fuzz --runs 20000", minutes(2, 15, 60)).after(&["console"]).if_changed(FUZZ),
     step(Main, "stress", "stress", minutes(12, 12, 35)).after(&["simulate", "fuzz"]).extended(),
