@@ -184,7 +184,9 @@ impl Storage<'_> {
         self.client.ddl("CREATE INDEX ON documents ((props->>'plan'))").await?;
         let began = Instant::now();
         settle(target).await?;
-        let (seconds, stored) = (began.elapsed().as_secs_f64(), self.median(RUNS, &groups).await?);
+        let seconds = began.elapsed().as_secs_f64();
+        // The earlier results are still cached.
+        let stored = self.median(RUNS, &|run| groups(RUNS + run)).await?;
         print_line!(
             "  grouping {rows} documents by a field takes {parsed:.1} ms, and {stored:.1} with an index, built in {seconds:.0} s"
         );
