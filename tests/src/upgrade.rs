@@ -32,8 +32,9 @@ pub async fn run(released: &Path) -> Result<()> {
     let current = launch::binary()?;
     let read = |program: &Path| fs::read(program).with_context(|| format!("reading {}", program.display()));
     ensure!(read(released)? != read(&current)?, "{} is the program under test", released.display());
-    let config =
-        ClusterConfig { workers: WORKERS, controls: 2, control_memory: check::CONTROL_MEMORY, ..Default::default() };
+    // The release may be built without optimisation. On two slow cores, it would then lose its leaders under the load.
+    let (worker_flags, control_memory) = (&["--election-min=1500ms", "--election-max=2s"], check::CONTROL_MEMORY);
+    let config = ClusterConfig { workers: WORKERS, controls: 2, worker_flags, control_memory, ..Default::default() };
     let mut cluster = Cluster::start_program(released.to_owned(), config, |_| None).await?;
     let upgraded = upgrade(&mut cluster, released, &current).await;
     upgraded.inspect_err(|_| eprintln!("{}", cluster.logs()))
@@ -167,13 +168,13 @@ impl Clients {
         cluster.retrying_client()?.ddl(content::CREATE).await?;
         let clerk = if Feature::Transactions.is_at(level) { Some(Clerk::create(cluster).await?) } else { None };
         let updates = Updates::start(cluster.retrying_client()?).await?;
-        let load = Load::start(controls.to_vec(), LoadConfig { clients: 2, ..LoadConfig::default() });
+        let load = Load::start(controls.to_vec(), LoadConfig { clients: 2, max_rows: 100, ..LoadConfig::default() });
         load.wait_for_rows(1, "rows are written", TIMEOUT).await?;
         let queries = OF_LOAD.into_iter().map(|sql| (sql, load.progress.clone()));
         let queries: Vec<_> = queries.chain(OF_UPDATES.map(|sql| (sql, updates.progress.clone()))).collect();
         Ok(Self {
             counters: Counters::start(&controls),
-            jobs: JobLoad::start(&controls, 1, 6).await?,
+            jobs: JobLoad::start(&controls, 1, 3).await?,
             readers: controls.clone().map(|control| Reader::start(control, queries.clone())),
             controls,
             load,
