@@ -64,14 +64,7 @@ impl Move<'_> {
              FROM (FROM ({vectors}) QUALIFY sum(bytes) OVER (ORDER BY id) <= {most_bytes} OR id = min(id) OVER ())"
         );
         let (last, bytes): (i64, u64) = connection.query_row(&fitting, [], |row| row.try_into())?;
-        // With this LIMIT, one thread writes all rows.
-        let copy =
-            format!("INSERT INTO store.main.{name} SELECT {columns} {} ORDER BY rowid LIMIT 100%", rows(first, last));
-        let (copied, deleted) =
-            (connection.execute(&copy, [])?, connection.execute(&format!("DELETE {}", rows(first, last)), [])?);
-        if copied != deleted {
-            return Err(Fault::Statement(format!("{copied} rows were copied and {deleted} deleted")));
-        }
+        write::move_to_end(connection, name, columns, &rows(first, last), "rowid")?;
         Ok(Some((last + 1, bytes)))
     }
 }

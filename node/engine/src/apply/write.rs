@@ -26,6 +26,24 @@ const UNPACKED_BYTES: usize = 8 << 20;
 /// group has room for 15 such runs.
 const RUN_ROWS: u64 = 8_192;
 
+/// Writes rows again at the end of their table, in the current transaction, and returns their number. `rows` are the
+/// clauses FROM and WHERE, which must not select the copies.
+pub(super) fn move_to_end(
+    connection: &Connection,
+    table: &str,
+    columns: &str,
+    rows: &str,
+    order: &str,
+) -> Result<u64, Fault> {
+    // With this LIMIT, one thread writes all rows. Several would each end with a row group that is not full.
+    let copy = format!("INSERT INTO store.main.{table} SELECT {columns} {rows} ORDER BY {order} LIMIT 100%");
+    let (copied, deleted) = (connection.execute(&copy, [])?, connection.execute(&format!("DELETE {rows}"), [])?);
+    if copied != deleted {
+        return Err(Fault::Statement(format!("{copied} rows were copied and {deleted} deleted")));
+    }
+    Ok(copied as u64)
+}
+
 /// Inserts the plan's rows in the current transaction.
 pub(crate) fn insert(connection: &Connection, catalog: &Catalog, plan: &TransactionPlan) -> Result<(), Fault> {
     for (table, placed) in &plan.rows {

@@ -9,6 +9,7 @@ use raftduck_model::{ColumnType, LogIndex, PartitionId, Table};
 use crate::apply::catalog::physical_column;
 use crate::apply::conflicts::RowId;
 use crate::apply::padding;
+use crate::apply::write::move_to_end;
 
 /// The most memory that a value of fixed size takes, or that another takes besides its content.
 const VALUE_BYTES: usize = 16;
@@ -71,13 +72,9 @@ impl Tail<'_> {
 
     /// Moves the run to the end of the table, in the current transaction. No checkpoint may have run since it was found.
     pub(super) fn relocate(&self, run: Run, columns: &str, order: &str) -> Result<(), Fault> {
-        let (name, rows) = (self.table.id.physical_name(), self.rows_of(run));
-        // With this LIMIT, one thread writes all rows. Several would each end with a row group that is not full.
-        let copy = format!("INSERT INTO store.main.{name} SELECT {columns} {rows} ORDER BY {order} LIMIT 100%");
-        let copied = self.connection.execute(&copy, [])? as u64;
-        let deleted = self.connection.execute(&format!("DELETE {rows}"), [])? as u64;
-        if [copied, deleted] != [run.rows; 2] {
-            return Err(Fault::Statement(format!("of {} rows, {copied} were copied and {deleted} deleted", run.rows)));
+        let moved = move_to_end(self.connection, &self.table.id.physical_name(), columns, &self.rows_of(run), order)?;
+        if moved != run.rows {
+            return Err(Fault::Statement(format!("of {} rows, {moved} were moved", run.rows)));
         }
         Ok(())
     }
