@@ -279,6 +279,24 @@ async fn a_change_that_depends_on_all_rows_sees_one_state_of_them() -> Result<()
     Ok(())
 }
 
+/// They all want the same rows, which are in several partitions, and begin again after a conflict.
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn statements_that_take_the_first_rows_of_a_table_all_get_their_turn() -> Result<()> {
+    let (_cluster, client) = Cluster::start().await?.with_client()?;
+    change(&client, "CREATE TABLE w PARTITIONED BY (a) AS SELECT range AS a FROM range(300)", None).await?;
+    let mut takers = JoinSet::new();
+    for _ in 0..8 {
+        let (client, take) = (client.with_retries(0), "DELETE FROM w WHERE a IN (SELECT a FROM w ORDER BY a LIMIT 10)");
+        takers.spawn(async move { change(&client, take, None).await });
+    }
+    while let Some(answer) = takers.join_next().await {
+        ensure!(answer??.rows == 10);
+    }
+    ensure!(rows(&client, "SELECT count(*), min(a) FROM w").await? == json!([[220, 80]]));
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_interrupted_statement_is_completed_by_a_retry_or_fails() -> Result<()> {

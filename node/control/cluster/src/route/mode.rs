@@ -26,7 +26,7 @@ pub struct WriteMode {
     pub continues_load: bool,
     /// With the id of a [`crate::waiter::Waiter`], small parts let statements go first that wait for their rows.
     pub waiter: Option<u64>,
-    /// The sender reads rows again that were overtaken. After a wait for a few, it does so at once.
+    /// The sender reads rows again that were overtaken. After a wait for a single small part, it does so at once.
     pub reads_again: bool,
     /// The version of the map by which the parts were made, or an earlier one.
     pub splits: u32,

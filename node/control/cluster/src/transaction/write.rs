@@ -208,8 +208,10 @@ impl Write<'_> {
         }
         let part = &self.parts[position];
         transaction.wait_for_rows(control, table, part, holder, deadline).await?;
-        // Nearly all transactions commit, and reading a few rows costs less than a write that fails.
-        if self.mode.reads_again && !part.gone.is_empty() && part.claimed_rows(table).is_some() {
+        // Nearly all transactions commit, and reading a few rows costs less than a write that fails. But the holder may
+        // only have made room for the other parts. If their sender undid them too, the two could do so forever.
+        let is_only_part = self.parts.len() == 1;
+        if self.mode.reads_again && is_only_part && !part.gone.is_empty() && part.claimed_rows(table).is_some() {
             self.outcomes[position] = Some(Err(Conflict::Overtaken));
         }
         Ok(!gives_way)
