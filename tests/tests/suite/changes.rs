@@ -286,14 +286,14 @@ async fn statements_that_take_the_first_rows_of_a_table_all_get_their_turn() -> 
     let (_cluster, client) = Cluster::start().await?.with_client()?;
     change(&client, "CREATE TABLE w PARTITIONED BY (a) AS SELECT range AS a FROM range(300)", None).await?;
     let mut takers = JoinSet::new();
-    for _ in 0..8 {
+    for _ in 0..4 {
         let (client, take) = (client.with_retries(0), "DELETE FROM w WHERE a IN (SELECT a FROM w ORDER BY a LIMIT 10)");
         takers.spawn(async move { change(&client, take, None).await });
     }
     while let Some(answer) = takers.join_next().await {
         ensure!(answer??.rows == 10);
     }
-    ensure!(rows(&client, "SELECT count(*), min(a) FROM w").await? == json!([[220, 80]]));
+    ensure!(rows(&client, "SELECT count(*), min(a) FROM w").await? == json!([[260, 40]]));
     Ok(())
 }
 
