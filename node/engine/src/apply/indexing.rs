@@ -27,10 +27,14 @@ const ROUND: Duration = Duration::from_secs(10);
 const DUE_ROWS: u64 = 1 << 15;
 /// On a busy store, this takes the so manyth part of the time. Writes with a primary key get faster by it.
 const SHARE: u32 = 4;
+/// The same for keys that arrive in order, whose filters make no write faster.
+const ORDERED_SHARE: u32 = 64;
 
 #[derive(Default)]
 pub(super) struct Indexer {
     queue: VecDeque<(Index, PartitionId)>,
+    /// Those whose keys arrive in order. They wait until the queue is empty.
+    ordered: BTreeMap<(IndexId, PartitionId), Index>,
     last_round: Option<Instant>,
     /// The rows that were written since their partition was last queued.
     new_rows: BTreeMap<(TableId, PartitionId), u64>,
@@ -56,30 +60,45 @@ impl Applier {
             self.indexer.new_rows.clear();
             return Ok(Pause::IDLE);
         }
-        let worked = match self.indexer.queue.pop_front() {
-            Some((index, part)) => catch_panic(|| self.extend(&index, part)).map(|has_more| {
-                self.indexer.queue.extend(has_more.then_some((index, part)));
-            }),
-            None => {
-                let wanted = Arc::clone(&self.shared.indexes.wanted.lock());
-                let has_changed = std::mem::replace(&mut self.indexer.wanted, wanted) != self.indexer.wanted;
-                self.queue_indexes(
-                    is_eager || has_changed || self.indexer.last_round.is_none_or(|at| at.elapsed() >= ROUND),
-                )
-            }
-        };
-        if let Err(fault) = worked {
+        if let Err(fault) = catch_panic(|| self.extend_next(is_eager)) {
             self.indexer.queue.clear();
+            self.indexer.ordered.clear();
             self.tolerate("building an index", fault)?;
             return Ok(Pause::after(ROUND, 2));
         }
-        self.shared.stats.lock().pending_index_partitions =
-            (self.indexer.queue.len() + self.expressions.pending()) as u64;
-        Ok(match self.indexer.queue.is_empty() {
-            true if is_eager => Pause::POLL,
-            true => Pause::IDLE,
-            false => Pause::after(begun.elapsed(), SHARE),
+        let (queued, ordered) = (self.indexer.queue.len(), self.indexer.ordered.len());
+        self.shared.stats.lock().pending_index_partitions = (queued + ordered + self.expressions.pending()) as u64;
+        Ok(match (queued, ordered) {
+            (0, 0) if is_eager => Pause::POLL,
+            (0, 0) => Pause::IDLE,
+            (0, _) => Pause::after(begun.elapsed(), ORDERED_SHARE),
+            _ => Pause::after(begun.elapsed(), SHARE),
         })
+    }
+
+    fn extend_next(&mut self, is_eager: bool) -> Result<(), Fault> {
+        if self.indexer.queue.is_empty() {
+            let wanted = Arc::clone(&self.shared.indexes.wanted.lock());
+            let has_changed = std::mem::replace(&mut self.indexer.wanted, wanted) != self.indexer.wanted;
+            let is_due = self.indexer.last_round.is_none_or(|at| at.elapsed() >= ROUND);
+            self.queue_indexes(is_eager || has_changed || is_due)?;
+        }
+        let Indexer { queue, ordered, .. } = &mut self.indexer;
+        let next = queue.pop_front().or_else(|| ordered.pop_first().map(|((_, part), index)| (index, part)));
+        if let Some((index, part)) = next
+            && self.extend(&index, part)?
+        {
+            self.enqueue(index, part);
+        }
+        Ok(())
+    }
+
+    fn enqueue(&mut self, index: Index, part: PartitionId) {
+        if self.shared.indexes.get(index.id, part).is_ordered() {
+            self.indexer.ordered.insert((index.id, part), index);
+        } else {
+            self.indexer.queue.push_back((index, part));
+        }
     }
 
     /// For a partition whose rows are removed or replaced.
@@ -114,7 +133,7 @@ impl Applier {
             self.remove_useless(&wanted, rows).map_err(file_fault)?;
             self.indexer.last_round = Some(Instant::now());
         }
-        self.indexer.queue = behind.into();
+        behind.into_iter().for_each(|(index, part)| self.enqueue(index, part));
         Ok(())
     }
 

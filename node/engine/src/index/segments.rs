@@ -70,6 +70,12 @@ impl Segments {
         end(&self.packs)
     }
 
+    /// Whether the newest keys arrive in order, so that DuckDB finds them without a filter.
+    pub(crate) fn is_ordered(&self) -> bool {
+        let mut newest = self.packs.iter().flat_map(|pack| &pack.segments).rev();
+        newest.next().zip(newest.next()).is_some_and(|(last, before)| !last.bounds.overlaps(&before.bounds))
+    }
+
     /// The last segments that can be replaced, the newest first.
     pub(crate) fn replaceable(&self) -> impl Iterator<Item = &Segment> {
         self.packs.iter().rev().map_while(|pack| if let [only] = &*pack.segments { Some(only) } else { None })
@@ -140,11 +146,24 @@ mod tests {
     use xxhash_rust::xxh3::xxh3_64;
 
     use super::*;
+    use crate::index::key_set::Bounds;
 
     fn keys(numbers: impl Iterator<Item = u64>) -> KeySet {
         let mut hashes = Vec::from_iter(numbers.map(|number| xxh3_64(&number.to_le_bytes())));
         hashes.sort_unstable();
         KeySet { hashes, ..KeySet::default() }
+    }
+
+    #[test]
+    fn only_the_newest_segments_say_whether_keys_arrive_in_order() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut segments = Segments::empty(folder.path().join("index"));
+        let steps = [((0, 9), false), ((10, 19), true), ((3, 15), false), ((20, 29), true)];
+        for (last, (bounds, is_ordered)) in (0..).zip(steps) {
+            let new = NewSegment { replaced: 0, last, rows: 1, built_at: LogIndex(last), is_final: true };
+            segments = segments.write(new, KeySet { hashes: vec![last], bounds: Bounds(vec![bounds]) }).unwrap();
+            assert_eq!(segments.is_ordered(), is_ordered, "{bounds:?}");
+        }
     }
 
     #[test]
