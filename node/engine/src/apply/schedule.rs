@@ -2,6 +2,7 @@
 //!
 //! Only a partition's own entries have an order. So one whose next entry cannot join a transaction waits for the next,
 //! while the others go on. Changes of a table's schema or history, and deletions of spans, each take one of their own.
+//! Partitions that a caller waits for go first, so that a statement need not wait for the followers of its other partitions.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::mem::take;
@@ -24,6 +25,8 @@ use crate::write_buffer::Scope;
 /// The limits of the rewrites in a transaction. Their primary keys are all in memory.
 const REWRITE_ENTRIES: usize = 1_024;
 const REWRITE_BYTES: usize = 8 << 20;
+/// Deleting so many listed rows takes longer than a transaction of their own adds.
+const SLOW_DELETION_ROWS: usize = 1_024;
 /// The highest index that the first entry of a log can have.
 const FIRST_INDEX: u64 = 1;
 
@@ -55,6 +58,7 @@ struct NextTransaction {
     requests: HashSet<(PartitionId, KeyDigest)>,
     rewritten_bytes: usize,
     deleted_rows: usize,
+    is_awaited: bool,
 }
 
 /// It is the same for all writes of a transaction to one table.
@@ -98,6 +102,7 @@ impl NextTransaction {
         } else if is_undo(&entry) {
             self.undoing.insert(entry.part);
         }
+        self.is_awaited |= done.is_some();
         self.entries.push(entry);
         self.callbacks.push(done);
     }
@@ -110,6 +115,14 @@ impl NextTransaction {
     }
 }
 
+fn is_awaited(queue: &Queue) -> bool {
+    queue.iter().any(|entry| entry.done.is_some())
+}
+
+fn is_slow(entry: &DecodedEntry) -> bool {
+    entry.change.as_ref().is_some_and(|change| change.gone.rows() >= SLOW_DELETION_ROWS)
+}
+
 fn is_undo(entry: &DecodedEntry) -> bool {
     entry.ledger.as_ref().is_some_and(|command| matches!(command.op, LedgerOp::Undo { .. }))
 }
@@ -117,7 +130,8 @@ fn is_undo(entry: &DecodedEntry) -> bool {
 impl Applier {
     /// Applies entries, which are in log order for each partition.
     pub(super) fn apply(&mut self, waiting: Vec<(PartitionId, EngineEntry)>) -> Result<(), Fault> {
-        let mut queues = self.queues(waiting)?;
+        let mut queues = Vec::from_iter(self.queues(waiting)?);
+        queues.sort_by_cached_key(|(_, queue)| !is_awaited(queue));
         while !queues.is_empty() {
             let mut next = NextTransaction::default();
             for (part, queue) in &mut queues {
@@ -127,7 +141,7 @@ impl Applier {
             for (part, queue) in &mut queues {
                 self.apply_unshared(*part, queue)?;
             }
-            queues.retain(|_, queue| !queue.is_empty());
+            queues.retain(|(_, queue)| !queue.is_empty());
         }
         Ok(())
     }
@@ -181,7 +195,7 @@ impl Applier {
     fn take_shared(&mut self, next: &mut NextTransaction, part: PartitionId, queue: &mut Queue) -> Result<(), Fault> {
         while let Some(Step::Shared(entry)) = self.first_step(part, queue) {
             let piece = self.shared.failed_entries.piece(part, entry.id.index).map(|piece| (part, piece));
-            if !next.admits(&entry, piece) {
+            if !next.admits(&entry, piece) || next.is_awaited && is_slow(&entry) && !is_awaited(queue) {
                 break;
             }
             next.piece = piece;

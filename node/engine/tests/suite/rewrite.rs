@@ -1,7 +1,10 @@
 //! Entries that delete rows.
 
+use std::sync::mpsc;
+use std::time::Duration;
+
 use crate::support::*;
-use raftduck_engine::{ApplyOutcome, PartOutcome};
+use raftduck_engine::{ApplyBatch, ApplyOutcome, EngineEntry, OnApplied, PartOutcome};
 use raftduck_model::{ColumnId, CommandBody, KeyDigest, LogIndex, PartitionId};
 
 const ALL: &str = "SELECT c0, _idx, _ord FROM store.main.t1 ORDER BY _part, c0";
@@ -63,6 +66,30 @@ async fn many_scattered_rows_are_deleted_at_once() {
     assert_eq!(apply(&store, 1, 54, command(1, rewrite(part(1, &rows(0, 0)), gone))).await, written(0));
     let left = text(&store, "SELECT count(*), min(c0 % 2) FROM store.main.t1", &[]).await;
     assert_eq!(left, ["260000|1"]);
+}
+
+#[tokio::test]
+async fn a_caller_does_not_wait_for_the_large_deletions_of_followers() {
+    let (_folder, store) = fresh_with(|options| options.gather_time = Duration::from_secs(3_600));
+    store.set_waiting(true);
+    for partition in [1, 2] {
+        apply_all(&store, partition, 1, vec![set_schema(&events()), insert(&events(), 1, &rows(0, 3_000))]).await;
+    }
+    store.set_waiting(false);
+    let delete = |partition, done| {
+        let payload = command(1, rewrite(part(2, &rows(0, 0)), (0..2_000).map(|place| (2, place)).collect()));
+        let entries = vec![EngineEntry { id: id(3), payload, done }];
+        store.apply(ApplyBatch { partition: PartitionId(partition), entries })
+    };
+    let (follower, (sender, answers)) = (store.partition(PartitionId(1)), mpsc::channel());
+    let done: OnApplied = Box::new(move |outcome| sender.send((outcome, follower.applied().index())).unwrap());
+    let (first, second, ()) = tokio::join!(delete(1, None), delete(2, Some(done)), async { store.set_waiting(true) });
+    first.and(second).unwrap();
+    assert_eq!(answers.try_recv().unwrap(), (written(0), LogIndex(2)));
+    assert_eq!(
+        text(&store, "SELECT _part, count(*) FROM store.main.t1 GROUP BY 1 ORDER BY 1", &[]).await,
+        ["1|1000", "2|1000"]
+    );
 }
 
 /// The new row's sort key is that of the row that it replaces, of another one, and of none.

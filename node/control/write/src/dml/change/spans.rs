@@ -59,26 +59,36 @@ impl Search<'_> {
             let are_many = rows.values().sum::<u64>() >= least;
             return Ok(Rounds::from_iter(are_many.then(|| self.common_span(0..=settled, rows))));
         }
-        let select = format!("SELECT _idx {} AND", self.rows(0, settled));
-        let [lowest, highest] =
-            ["", "DESC"].map(|order| self.around_condition(&select, &format!("ORDER BY _idx {order} LIMIT 1")));
-        let enough = self.around_condition(&format!("SELECT count(*) FROM ({select}"), &format!("LIMIT {least})"));
-        let found = tokio::try_join!(self.numbers(&lowest), self.numbers(&highest), self.numbers(&enough))?;
-        let (&[[first]], &[[last]], true) = (&*found.0, &*found.1, found.2 == [[least]]) else {
-            return Ok(Rounds::new());
-        };
-        if !hides {
-            return Ok(rounds(&self.mixed_blocks(first, last).await?));
-        }
+        let Some(first) = self.outermost_match(0, settled, "ASC").await? else { return Ok(Rounds::new()) };
         // All partitions begin with the same span, so that one comparison hides it.
-        let (before, (end, rows)) = tokio::try_join!(self.last_before(first), self.leading_matches(first, last))?;
-        let mixed = if end <= last { self.mixed_blocks(end, last).await? } else { Vec::new() };
-        let are_many = mixed.iter().map(|block| block.matching).sum::<u64>() >= least;
-        let mut rounds = if are_many { rounds(&mixed) } else { Rounds::new() };
-        if first < end {
+        let (before, (end, rows)) = match hides {
+            true => tokio::try_join!(self.last_before(first), self.leading_matches(first, settled))?,
+            false => (None, (first, RowCounts::new())),
+        };
+        let (others, mut rounds) = (self.count_matches(end, settled, least).await?, Rounds::new());
+        if others >= least
+            && let Some(last) = self.outermost_match(end, settled, "DESC").await?
+        {
+            rounds = in_rounds(&self.mixed_blocks(end, last).await?);
+        }
+        if first < end && rows.values().sum::<u64>() + others >= least {
             rounds.push_front(self.common_span(before.map_or(0, |before| before + 1)..=end - 1, rows));
         }
         Ok(rounds)
+    }
+
+    /// The `_idx` of the first matching row in this range, in this order.
+    async fn outermost_match(&self, first: u64, last: u64, order: &str) -> Result<Option<u64>, StatementError> {
+        let select = format!("SELECT _idx {} AND", self.rows(first, last));
+        let sql = self.around_condition(&select, &format!("ORDER BY _idx {order} LIMIT 1"));
+        Ok(self.numbers(&sql).await?.pop().map(|[index]| index))
+    }
+
+    /// The number of matching rows in this range, up to `most`.
+    async fn count_matches(&self, first: u64, last: u64, most: u64) -> Result<u64, StatementError> {
+        let select = format!("SELECT count(*) FROM (SELECT _idx {} AND", self.rows(first, last));
+        let sql = self.around_condition(&select, &format!("LIMIT {most})"));
+        Ok(self.numbers(&sql).await?.pop().map_or(0, |[rows]| rows))
     }
 
     /// The `_idx` before which all rows in this range match, as the first does, and how many these are in each partition.
@@ -201,7 +211,7 @@ struct Block {
     matching: u64,
 }
 
-fn rounds(blocks: &[Block]) -> Rounds {
+fn in_rounds(blocks: &[Block]) -> Rounds {
     let mut rounds = Rounds::new();
     for blocks in blocks.chunk_by(|one, next| one.partition == next.partition) {
         let mut entries: Vec<Vec<EntrySpan>> = Vec::new();
