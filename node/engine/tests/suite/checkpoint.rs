@@ -1,14 +1,12 @@
 //! When checkpoints are written, and what they wait for.
 
-use std::fs::File;
-use std::io::Write;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, Int64Array, RecordBatch};
 
 use crate::support::snapshot::copy_folder;
+use crate::support::volume::SmallVolume;
 use crate::support::*;
 use raftduck_engine::{CheckpointError, QueryStream, Store};
 use raftduck_model::{ColumnType, CommandBody, PartitionId, Payload, SchemaVersion, Table, TableId, limits};
@@ -237,43 +235,19 @@ async fn the_space_of_deleted_rows_is_freed_although_a_query_does_not_end() {
     free_space(&store, &table).await;
 }
 
-/// A small temporary file system, unmounted when dropped.
-struct SmallVolume(tempfile::TempDir);
-
-impl SmallVolume {
-    /// Mounts one of 200 MiB.
-    fn mount() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let mounted =
-            Command::new("mount").args(["-t", "tmpfs", "-o", "size=200m", "tmpfs"]).arg(folder.path()).status();
-        assert!(mounted.unwrap().success(), "a tmpfs cannot be mounted");
-        Self(folder)
-    }
-}
-
-impl Drop for SmallVolume {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
-    }
-}
-
 /// Regression: another program had filled the volume. DuckDB invalidated the database, and nothing could be read until
 /// there was room.
 #[tokio::test]
 #[ignore = "mounts: cargo xtask privileged"]
 async fn privileged_a_checkpoint_waits_for_room_on_a_full_volume_and_rows_are_read_meanwhile() {
     let small = SmallVolume::mount();
-    let (folder, spill) = (small.0.path(), tempfile::tempdir().unwrap());
+    let (folder, spill) = (small.path(), tempfile::tempdir().unwrap());
     let store = Store::open(&folder.join("rows"), options(spill.path())).unwrap();
     let table = events();
     apply_all(&store, 1, 1, vec![set_schema(&table), insert(&table, 1, &rows(0, 1_000))]).await;
     // No checkpoint is under way when the volume fills up.
     store.checkpoint().await.unwrap();
-    let filler = folder.join("filler");
-    let mut file = File::create(&filler).unwrap();
-    while file.write_all(&[0; 4096]).is_ok() {}
-    // Removing the file frees its space only if it is closed.
-    drop(file);
+    let filler = small.fill(0);
 
     let waiting = begin_checkpoint(&store);
     for index in 3..30 {

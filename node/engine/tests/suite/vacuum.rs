@@ -1,6 +1,7 @@
 //! A file shrinks to what its rows take, and loses none of them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use raftduck_engine::Store;
@@ -9,6 +10,7 @@ use raftduck_rows::arrow_schema;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::support::snapshot::digest;
+use crate::support::volume::SmallVolume;
 use crate::support::*;
 
 /// Rows that do not compress.
@@ -20,14 +22,14 @@ fn noise(from: i64, count: i64) -> RecordBatch {
     RecordBatch::try_new(arrow_schema::of_table(&events()), columns).unwrap()
 }
 
-/// Leaves the rows of `events`, and an empty table, behind the free space of a dropped table.
-async fn with_free_front(store: &Store) {
+/// Leaves so many rows of `events`, and an empty table, behind the free space of a dropped table.
+async fn with_free_front(store: &Store, rows: i64) {
     let [dropped, empty] = [2, 3].map(|id| Table { id: TableId(id), ..events() });
     let mut log = vec![set_schema(&dropped)];
     log.extend((0..8).map(|entry| insert(&dropped, entry as u128, &noise(entry * 20_000, 20_000))));
     apply_all(store, 1, 1, log).await;
     store.checkpoint().await.unwrap();
-    let log = vec![set_schema(&events()), set_schema(&empty), insert(&events(), 9, &noise(0, 20_000))];
+    let log = vec![set_schema(&events()), set_schema(&empty), insert(&events(), 9, &noise(0, rows))];
     apply_all(store, 1, 10, log).await;
     store.checkpoint().await.unwrap();
     apply(store, 1, 13, command(1, CommandBody::DropTable(dropped.id))).await;
@@ -37,7 +39,7 @@ async fn with_free_front(store: &Store) {
 #[tokio::test]
 async fn free_space_before_the_rows_goes_and_they_keep_their_order() {
     let (folder, store) = fresh();
-    with_free_front(&store).await;
+    with_free_front(&store, 20_000).await;
     let (bytes, state) = (store.stats().file_bytes, digest(&store, 1).await);
     store.vacuum().await.unwrap();
     let after = store.stats().file_bytes;
@@ -46,6 +48,22 @@ async fn free_space_before_the_rows_goes_and_they_keep_their_order() {
     assert_eq!(digest(&store, 1).await, state);
     let disordered = "SELECT count(*) FROM (SELECT k, row_number() OVER () - 1 AS place FROM events) WHERE k <> place";
     assert_eq!(number(&store, disordered, &[events()]).await, 0);
+}
+
+#[tokio::test]
+#[ignore = "mounts: cargo xtask privileged"]
+async fn privileged_a_file_shrinks_on_a_nearly_full_volume() {
+    let (small, spill) = (SmallVolume::mount(), tempfile::tempdir().unwrap());
+    let store = Store::open(&small.path().join("rows"), options(spill.path())).unwrap();
+    with_free_front(&store, 100_000).await;
+    let (bytes, state) = (store.stats().file_bytes, digest(&store, 1).await);
+    // Just enough for a checkpoint, and less than the rows take.
+    small.fill(5 << 20);
+    tokio::time::timeout(Duration::from_secs(120), store.vacuum()).await.unwrap().unwrap();
+    let after = store.stats().file_bytes;
+    assert!(5 << 20 < after && after < bytes / 2, "{after} of {bytes}");
+    assert_eq!(digest(&store, 1).await, state);
+    close(store);
 }
 
 #[tokio::test]
@@ -62,7 +80,7 @@ async fn child_that_vacuums() {
 #[ignore = "slow: cargo xtask stress"]
 async fn stress_a_kill_during_a_vacuum_loses_nothing() {
     let (base, store) = fresh();
-    with_free_front(&store).await;
+    with_free_front(&store, 20_000).await;
     let state = digest(&store, 1).await;
     close(store);
     let (rows, found) = (base.path().join("rows"), async |store: &Store| digest(store, 1).await);

@@ -4,6 +4,7 @@
 pub(crate) mod crash;
 pub(crate) mod snapshot;
 pub(crate) mod types;
+pub(crate) mod volume;
 
 use std::ops::RangeInclusive;
 use std::path::Path;
