@@ -235,7 +235,7 @@ fn answer(
         prepared.and_then(|prepared| run(connection, prepared, spec, info, (&scans, operators), output)).map_err(
             |error| {
                 // DuckDB may report an interrupt as any error of the operation that it interrupted.
-                let error = output.query.ended().map_or(error, end_error);
+                let error = output.query.ended().map_or_else(|| expressions::hide_columns(error, spec), end_error);
                 // Sending fails only if the reader has gone, and then nobody needs the error.
                 let _ = output.send(Message::Failed(error));
             },

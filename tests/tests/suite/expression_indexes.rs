@@ -162,12 +162,15 @@ async fn stored_expressions_change_no_result() -> Result<()> {
         let sql = format!("SELECT count({value}) FROM t");
         ensure!(twins.plain.execute_batch(&sql).is_err() && rows(&twins.client, &sql).await.is_err(), "{sql}");
     }
+    let error = rows(&twins.client, "SELECT max((doc->>'plan')::INTEGER) FROM t").await.err().context("no error")?;
+    ensure!(format!("{error:#}").contains("convert") && !format!("{error:#}").contains("source column"), "{error:#}");
 
     let changes = [
         "ALTER TABLE t ADD COLUMN added INTEGER DEFAULT 7",
         r#"UPDATE t SET doc = '{"plan":"pro"}', name = 'Bo' WHERE id % 11 = 0"#,
         "BEGIN; DELETE FROM t WHERE id % 2 = 0; ROLLBACK",
         "DELETE FROM t WHERE id < 200",
+        "BEGIN; ALTER TABLE t RENAME doc TO other; ROLLBACK",
         "ALTER TABLE t DROP COLUMN spare",
         "ALTER TABLE t ALTER name TYPE VARCHAR USING name || id % 2",
         "ALTER TABLE t RENAME name TO old; ALTER TABLE t ADD COLUMN name VARCHAR DEFAULT 'ANN'",
@@ -175,6 +178,10 @@ async fn stored_expressions_change_no_result() -> Result<()> {
     ];
     for (change, first) in changes.into_iter().zip((150..).step_by(150)) {
         twins.run(change).await?;
+        // Only converted values have to wait for the next write.
+        if !change.contains("USING") {
+            twins.await_index("t", "stored ").await?;
+        }
         twins.compare(10).await?;
         twins.insert(first).await?;
         if first % 600 == 0 {

@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 
+use raftduck_duckdb::QueryError;
 use raftduck_duckdb::instance::Connector;
 use raftduck_duckdb::sql::{check_one_select, quoted, unparse};
 use raftduck_duckdb::time_zone::{in_time_zone, zone_of};
@@ -28,6 +29,15 @@ pub(super) fn rewrite(shared: &Shared, connector: &Connector, spec: &mut QuerySp
         spec.expressions.insert(table.name.clone(), columns);
         spec.tables.push(table);
     }
+}
+
+/// DuckDB names the column of a value that it cannot cast.
+pub(super) fn hide_columns(error: QueryError, spec: &QuerySpec) -> QueryError {
+    let QueryError::Statement(text) = error else { return error };
+    // A later name may begin with an earlier one.
+    let mentions =
+        spec.expressions.values().flatten().rev().map(|(name, _)| format!(" when casting from source column {name}"));
+    QueryError::Statement(mentions.fold(text, |text, mention| text.replace(&mention, "")))
 }
 
 fn indexed<'a>(shared: &Shared, table: &'a Table) -> Option<IndexedTable<'a>> {
