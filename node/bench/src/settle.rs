@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use crate::{Target, usage};
 
 pub(crate) const PENDING_ROWS: &str = "raftduck_compaction_pending_rows";
+const PENDING_INDEXES: &str = "raftduck_index_pending_partitions";
 /// Workers count their pending rows once a second.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The wait ends if the work makes no progress for this long.
@@ -30,7 +31,8 @@ pub(crate) async fn settle(target: &Target) -> anyhow::Result<()> {
         if pending == 0.0 && cores < idle_cores {
             return Ok(());
         }
-        if pending != last_pending {
+        // An index is built in all partitions at once, so their number shows no progress.
+        if pending != last_pending || cores >= idle_cores && metric(&client, PENDING_INDEXES).await? > 0.0 {
             (last_pending, advanced) = (pending, Instant::now());
         }
         if advanced.elapsed() > MAX_STALL {
