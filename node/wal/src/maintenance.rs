@@ -227,14 +227,14 @@ fn segment_to_empty(state: &State, room: u64) -> Option<u32> {
     let oldest = state.segments.oldest().filter(|segment| segment.live_entries > 0)?;
     let (bytes, live) =
         state.segments.iter().fold((0, 0), |(bytes, live), segment| (bytes + segment.bytes, live + segment.live_bytes));
-    let tolerated = 4 * oldest.bytes;
-    let is_little = oldest.live_bytes <= oldest.bytes / 8;
-    let is_wasted = bytes > 3 * live + tolerated;
+    // The entries of the segment before the current one are likely to be purged soon.
+    let is_little = oldest.live_bytes <= oldest.bytes / 8 && state.segments.count() > 2;
+    let is_wasted = bytes > 3 * live + 4 * oldest.bytes;
     let worth_it = if state.full {
         // The remaining space is mainly for votes and purges.
         oldest.live_bytes <= room / 4
     } else {
-        is_wasted || is_little && bytes > tolerated
+        is_wasted || is_little
     };
     worth_it.then_some(oldest.number)
 }

@@ -129,9 +129,9 @@ fn an_unreadable_entry_is_reported_and_retried() {
     disk.fail_reads(true);
     write_until(&|| kept.unreadable_entry().is_some());
     assert_eq!((kept.unreadable_entry(), busy.unreadable_entry()), (Some(1), None));
-    let grown = wal.stats().segments;
+    assert!(wal.stats().segments > 2);
     disk.fail_reads(false);
-    write_until(&|| wal.stats().segments < grown / 2);
+    write_until(&|| wal.stats().segments == 1);
     assert_eq!(kept.unreadable_entry(), None);
     assert_eq!(kept.read(1, 2, 99).unwrap(), [entry(1, 1, "keeps the first segment")]);
 }

@@ -34,6 +34,22 @@ fn entries_of_the_largest_size_can_be_appended_and_relocated() {
 }
 
 #[test]
+fn a_few_entries_keep_at_most_two_segments_of_an_idle_log() {
+    for written in 1..=6 {
+        let disk = Arc::new(MemDisk::new());
+        let (wal, mut driver) = Wal::open_driven(disk, Path::new(FOLDER), SMALL, must_not_fail()).unwrap();
+        let (kept, purged) = (wal.group(GroupId(1)), wal.group(GroupId(2)));
+        kept.append(vec![entry(1, 1, "in the first segment")], done().0);
+        (1..=written).for_each(|index| purged.append(vec![entry(1, index, vec![1; 16 << 10])], done().0));
+        while driver.round() == Round::Done {}
+        purged.purge(log_id(1, written));
+        while driver.round() == Round::Done {}
+        assert!(wal.stats().segments <= 2, "{written}: {:?}", wal.stats());
+        assert_eq!(kept.read(1, 2, 99).unwrap(), [entry(1, 1, "in the first segment")]);
+    }
+}
+
+#[test]
 fn a_vote_does_not_wait_for_the_removal_of_all_old_segments() {
     let disk = Arc::new(MemDisk::new());
     let (wal, mut driver) = Wal::open_driven(disk, Path::new(FOLDER), SMALL, must_not_fail()).unwrap();
