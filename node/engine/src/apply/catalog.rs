@@ -204,8 +204,7 @@ impl KnownSchemas {
 
     /// The physical table, if this version of the table has the same values in their common columns.
     pub(crate) fn as_stored(&self, table: &Table) -> Option<Arc<Table>> {
-        let converts = |version| table.is_revised_since(version) && table.converts_since(version);
-        self.definition(table.id).filter(|it| !table.is_provisional() && !converts(it.version))
+        self.definition(table.id).filter(|it| !table.is_provisional() && !table.converts_since(it.version))
     }
 
     /// Whether this version of the table can no longer be made of the physical one.

@@ -45,9 +45,14 @@ impl Table {
 
     /// Whether a column's values were converted after `version`.
     pub fn converts_since(&self, version: SchemaVersion) -> bool {
-        self.rewind(version).1.iter().any(|step| {
-            matches!(step, Step::Change { revision, after } if revision.conversion.using().is_some() || revision.before.kind != after.kind)
-        })
+        let converts = |step: &Step| match step {
+            Step::Change { revision, after } => {
+                revision.conversion.using().is_some() || revision.before.kind != after.kind
+            }
+            _ => false,
+        };
+        // Queries ask this, and rewinding copies the table.
+        self.is_revised_since(version) && self.rewind(version).1.iter().any(converts)
     }
 
     /// A SELECT that fails if one of the `rows` of `version` is no valid row of this version. None if all must be.

@@ -59,7 +59,7 @@ impl Search<'_> {
             let are_many = rows.values().sum::<u64>() >= least;
             return Ok(Rounds::from_iter(are_many.then(|| self.common_span(0..=settled, rows))));
         }
-        let Some(first) = self.outermost_match(0, settled, "ASC").await? else { return Ok(Rounds::new()) };
+        let Some(first) = self.outermost(0, settled, "ASC", ["", ""]).await? else { return Ok(Rounds::new()) };
         // All partitions begin with the same span, so that one comparison hides it.
         let (before, (end, rows)) = match hides {
             true => tokio::try_join!(self.last_before(first), self.leading_matches(first, settled))?,
@@ -67,7 +67,7 @@ impl Search<'_> {
         };
         let (others, mut rounds) = (self.count_matches(end, settled, least).await?, Rounds::new());
         if others >= least
-            && let Some(last) = self.outermost_match(end, settled, "DESC").await?
+            && let Some(last) = self.outermost(end, settled, "DESC", ["", ""]).await?
         {
             rounds = in_rounds(&self.mixed_blocks(end, last).await?);
         }
@@ -77,10 +77,16 @@ impl Search<'_> {
         Ok(rounds)
     }
 
-    /// The `_idx` of the first matching row in this range, in this order.
-    async fn outermost_match(&self, first: u64, last: u64, order: &str) -> Result<Option<u64>, StatementError> {
-        let select = format!("SELECT _idx {} AND", self.rows(first, last));
-        let sql = self.around_condition(&select, &format!("ORDER BY _idx {order} LIMIT 1"));
+    /// The `_idx` of the first row in this range and order that meets the condition between these words.
+    async fn outermost(
+        &self,
+        first: u64,
+        last: u64,
+        order: &str,
+        [before, after]: [&str; 2],
+    ) -> Result<Option<u64>, StatementError> {
+        let select = format!("SELECT _idx {} AND {before}", self.rows(first, last));
+        let sql = self.around_condition(&select, &format!("{after} ORDER BY _idx {order} LIMIT 1"));
         Ok(self.numbers(&sql).await?.pop().map(|[index]| index))
     }
 
@@ -96,7 +102,8 @@ impl Search<'_> {
         // With NOT and IS NULL of a column, the statistics of row groups answer. With IS NOT TRUE, they do not.
         let (compared, alias) = (self.analyse().await?.compared, quote(&self.head.alias));
         let nulls = compared.iter().flatten().map(|column| format!(" OR {alias}.{} IS NULL", quote(column)));
-        let end = self.first_with(first, last, "(NOT", &(String::from_iter(nulls) + ")")).await?;
+        let or_null = String::from_iter(nulls) + ")";
+        let end = self.outermost(first, last, "ASC", ["(NOT", &or_null]).await?.unwrap_or(last + 1);
         let rows = self.count_rows(first, end.saturating_sub(1)).await?;
         if compared.is_some() {
             return Ok((end, rows));
@@ -107,7 +114,7 @@ impl Search<'_> {
         if self.numbers(&self.around_condition(&select, "")).await? == [[rows.values().sum::<u64>()]] {
             return Ok((end, rows));
         }
-        let end = self.first_with(first, last, "", "IS NOT TRUE").await?;
+        let end = self.outermost(first, last, "ASC", ["", "IS NOT TRUE"]).await?.unwrap_or(last + 1);
         Ok((end, self.count_rows(first, end.saturating_sub(1)).await?))
     }
 
@@ -146,13 +153,6 @@ impl Search<'_> {
         let mut sql = self.with_clause();
         sql.push(&format!("SELECT _idx {} ORDER BY _idx DESC LIMIT 1", self.rows(0, index.saturating_sub(1))));
         Ok(self.numbers(&sql).await?.pop().map(|[index]| index))
-    }
-
-    /// The lowest `_idx` of a row in this range that meets the condition between these words, or else the range's end.
-    async fn first_with(&self, first: u64, last: u64, before: &str, after: &str) -> Result<u64, StatementError> {
-        let select = format!("SELECT _idx {} AND {before}", self.rows(first, last));
-        let sql = self.around_condition(&select, &format!("{after} ORDER BY _idx LIMIT 1"));
-        Ok(self.numbers(&sql).await?.pop().map_or(last + 1, |[index]| index))
     }
 
     /// All rows in this range, in order.
