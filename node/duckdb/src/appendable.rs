@@ -5,6 +5,8 @@
 //! list array for every 2048 rows of it. So intervals are passed as text that DuckDB casts back, NULLs of structs are
 //! copied to their fields, and every batch is divided into pieces.
 
+mod texts;
+
 use std::error::Error;
 use std::sync::Arc;
 
@@ -17,7 +19,8 @@ use arrow::compute::{cast, take};
 use arrow::datatypes::{DataType, Field, IntervalMonthDayNanoType, IntervalUnit, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use duckdb::core::{DataChunkHandle, LogicalTypeHandle};
-use duckdb::vtab::{record_batch_to_duckdb_data_chunk, to_duckdb_logical_type_for_field};
+use duckdb::vtab::arrow::write_arrow_array_to_vector;
+use duckdb::vtab::to_duckdb_logical_type_for_field;
 use duckdb::{Appender, ffi};
 
 use crate::allocation_limit;
@@ -66,10 +69,7 @@ pub(crate) fn write_chunk(piece: Option<&RecordBatch>, output: &mut DataChunkHan
     };
     // Texts and lists in `output` would count against DuckDB's memory limit. At that limit, its C API throws a C++
     // exception, which aborts the process when it reaches Rust. A chunk of our own has no such limit.
-    let chunk = allocation_limit::exempt(|| {
-        let mut chunk = DataChunkHandle::new(&types(piece.schema_ref())?);
-        record_batch_to_duckdb_data_chunk(piece, &mut chunk).map(|()| chunk)
-    })?;
+    let chunk = allocation_limit::exempt(|| chunk_of(piece))?;
     for column in 0..chunk.num_columns().min(output.num_columns()) as u64 {
         // SAFETY: Both chunks are alive and have this column, with the type from `types`. A reference shares the
         // ownership of the vector's buffer, so `chunk` may be dropped before `output` is read.
@@ -81,6 +81,26 @@ pub(crate) fn write_chunk(piece: Option<&RecordBatch>, output: &mut DataChunkHan
     }
     output.set_len(piece.num_rows());
     Ok(())
+}
+
+fn chunk_of(piece: &RecordBatch) -> Result<DataChunkHandle, Box<dyn Error>> {
+    if piece.num_rows() > PIECE {
+        return Err("the rows do not fit into one vector".into());
+    }
+    let chunk = DataChunkHandle::new(&types(piece.schema_ref())?);
+    for (place, column) in (0..).zip(piece.columns()) {
+        // SAFETY: The chunk is alive and has this column, with the array's type and room for its rows.
+        #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for this function")]
+        unsafe {
+            let mut vector = ffi::duckdb_data_chunk_get_vector(chunk.get_ptr(), place);
+            match column.as_string_opt() {
+                Some(values) => texts::write(values, vector),
+                None => write_arrow_array_to_vector(column, &mut vector)?,
+            }
+        }
+    }
+    chunk.set_len(piece.num_rows());
+    Ok(chunk)
 }
 
 fn piece(batch: &RecordBatch, from: usize, rows: usize) -> Result<RecordBatch, ArrowError> {
