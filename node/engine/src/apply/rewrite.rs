@@ -40,6 +40,8 @@ pub(super) const OVERTAKEN: &str = "rows that this entry deletes no longer exist
 pub(super) const SPAN_DISCOUNT: usize = 64;
 /// The most separate ranges of a table's hidden rows in one partition.
 const MAX_HIDDEN_RANGES: usize = 32;
+/// The same for short ranges beside a floor, such as old rows that arrived late.
+const MAX_SHORT_RANGES: usize = 4;
 
 /// A rewrite that is to be applied: its idempotency key is new, its table exists, and the ledger takes it.
 struct Write {
@@ -170,15 +172,20 @@ impl Applier {
         })
     }
 
-    /// Whether to hide spans instead of moving their rows. Each range costs every scan a little, except for a floor.
+    /// Whether to hide spans instead of moving their rows. The first range makes every scan read `_idx`, and
+    /// each further one costs it a little.
     fn may_hide(&self, table: TableId, part: PartitionId, gone: &RowIds) -> bool {
         let shared = &self.shared;
         let mut ranges = shared.table_rows(table, [part]).hidden().remove(&part).unwrap_or_default();
         let before = ranges.len();
         gone.spans().iter().for_each(|span| drop(ranges.insert(span.first..=span.last)));
-        let is_worth = gone.rows() as u64 >= shared.row_group_rows() || shared.options.compaction == Compaction::Eager;
-        let is_free = ranges.len() <= before.max(usize::from(ranges.floor() > 0));
-        Feature::HiddenSpans.is_at(shared.schemas.level()) && (is_free || is_worth && ranges.len() <= MAX_HIDDEN_RANGES)
+        let is_long = gone.rows() as u64 >= shared.row_group_rows() || shared.options.compaction == Compaction::Eager;
+        let most = match (is_long, ranges.floor()) {
+            (true, _) => MAX_HIDDEN_RANGES,
+            (false, 0) => 0,
+            (false, _) => MAX_SHORT_RANGES,
+        };
+        Feature::HiddenSpans.is_at(shared.schemas.level()) && ranges.len() <= most.max(before)
     }
 
     /// One for each partition that has a hint, and one for all others.

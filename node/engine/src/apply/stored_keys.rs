@@ -1,7 +1,7 @@
 //! Finds or deletes a table's rows by their primary keys, with a join. DuckDB's index would have to fit into memory,
 //! and is written anew by each checkpoint. Ours says which rows the join has to read.
 //!
-//! The join needs no partition: a key includes the partition key, and padding rows have no key.
+//! The join does not compare partitions: a key includes the partition key, and padding rows have no key.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,7 +56,9 @@ impl SoughtKeys {
                 .map_err(local_fault)?;
             probe = shared.probe(&index, sets.iter().map(|(part, keys)| (PartitionId(*part as u32), keys)));
         }
-        let scans = probe.map_or_else(|| vec!["true".to_owned()], |probe| probe.conditions(shared, &stored.parts));
+        // The partitions of one statement reach a store in several transactions, and each would read the whole table.
+        let all = || Vec::from_iter((!parts.is_empty()).then(|| stored.aliases.rows_of_all(stored.parts.to_vec())));
+        let scans = probe.map_or_else(all, |probe| probe.conditions(shared, &stored.parts));
         Ok(Self { table: Arc::clone(table), keys, stored, scans })
     }
 

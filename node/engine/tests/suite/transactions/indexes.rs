@@ -64,6 +64,25 @@ async fn a_replay_finds_keys_that_were_gone_when_the_index_was_built() {
 }
 
 #[tokio::test]
+async fn a_few_short_spans_are_hidden_only_beside_the_oldest_rows() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = Store::open(&folder.path().join("rows"), options(folder.path())).unwrap();
+    let mut replica = Replica::of(store, folder, events());
+    replica.add(set_schema(&events())).await;
+    for entry in 0..12 {
+        replica.insert(None, &rows(10 * entry, 10)).await;
+    }
+    let indexes = replica.select("SELECT DISTINCT _idx FROM events ORDER BY 1", replica.stamp(), None).await;
+    for (entry, moved) in [(2, 10), (0, 10), (4, 10), (6, 10), (8, 10), (10, 20)] {
+        let last = indexes[entry].parse().unwrap();
+        let span = EntrySpan { first: if entry == 0 { 0 } else { last }, last, rows: 10 };
+        assert_eq!(replica.delete(None, RowIds::of_spans(vec![span])).await, written(0));
+        assert_eq!(replica.count("p1").await, moved, "{entry}");
+    }
+    assert_eq!(replica.select("SELECT count(*) FROM events", replica.stamp(), None).await, ["60"]);
+}
+
+#[tokio::test]
 async fn both_halves_of_a_split_hide_a_span_and_drop_it() {
     let (mut replica, split) = (Replica::new().await, Split { number: 1, parent: ONE, child: PartitionId(4), bit: 0 });
     replica.add(insert(&events(), 0, &rows(0, 100))).await;
