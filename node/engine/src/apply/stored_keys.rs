@@ -19,9 +19,10 @@ use crate::expression_columns::ExpressionColumns;
 use crate::index::key_set::KeySet;
 use crate::index::probe::MAX_KEYS;
 use crate::past;
+use crate::query::view::partition_filter;
 use crate::scan::Scan;
 use crate::store::shared::Shared;
-use crate::table_rows::TableRows;
+use crate::table_rows::{STORED_COLUMNS, TableRows};
 
 /// Primary keys, and where their rows may be.
 pub(super) struct SoughtKeys {
@@ -57,8 +58,9 @@ impl SoughtKeys {
             probe = shared.probe(&index, sets.iter().map(|(part, keys)| (PartitionId(*part as u32), keys)));
         }
         // The partitions of one statement reach a store in several transactions, and each would read the whole table.
-        let all = || Vec::from_iter((!parts.is_empty()).then(|| stored.aliases.rows_of_all(stored.parts.to_vec())));
-        let scans = probe.map_or_else(all, |probe| probe.conditions(shared, &stored.parts));
+        let labels = Vec::from_iter(stored.parts.iter().flat_map(|part| stored.aliases.labels(*part)));
+        let scans =
+            probe.map_or_else(|| vec![partition_filter(&labels)], |probe| probe.conditions(shared, &stored.parts));
         Ok(Self { table: Arc::clone(table), keys, stored, scans })
     }
 
@@ -79,6 +81,15 @@ impl SoughtKeys {
         let Some(deleted) = self.stored.deleted(since) else { return Ok(Vec::new()) };
         let found = self.join(connection, "_del", deleted.filter(format!("_del >= {since}")))?;
         Ok(found.into_iter().map(|(position, (deleted_by, _))| (position, deleted_by)).collect())
+    }
+
+    /// Whether a row with one of the keys was written or deleted from a stamp on.
+    pub(super) fn are_changed(&self, connection: &Connection, since: Stamp) -> Result<bool, Fault> {
+        let since = since.row_index(Slot::NONE);
+        let written = self.scans.iter().map(|scan| self.stored.live().filter(scan).filter(format!("_idx >= {since}")));
+        let deleted = self.stored.deleted(since).map(|rows| rows.filter(format!("_del >= {since}")));
+        let changed = Vec::from_iter(written.chain(deleted).map(|rows| rows.select(STORED_COLUMNS)));
+        Ok(!changed.is_empty() && !self.join(connection, "_idx", Scan::union(changed))?.is_empty())
     }
 
     /// The position of each key that a row has, with that row's `column` and `_ord`.

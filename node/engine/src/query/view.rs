@@ -106,7 +106,7 @@ pub(crate) fn physical_columns(connection: &Connection) -> Result<HashMap<String
 /// into a filter after the scan, which then reads all columns of every replica's rows: TPC-H's first query took twice
 /// as long. And no comparison may be with `=`: DuckDB would expect few rows, and build a join's hash table from the
 /// larger side.
-fn partition_filter(partitions: &[PartitionId]) -> String {
+pub(crate) fn partition_filter(partitions: &[PartitionId]) -> String {
     let numbers: BTreeSet<u32> = partitions.iter().map(|partition| partition.0).collect();
     let ranges = ranges_of(partitions);
     let Some((_, last)) = ranges.last().copied() else { return "false".to_owned() };

@@ -1,12 +1,12 @@
 //! Checks the primary keys of a transaction's writes to one table, with one scan for all of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::iter::repeat_n;
 
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::{concat_batches, filter_record_batch};
 use raftduck_duckdb::Fault;
-use raftduck_model::{OnConflict, PartitionId, RowIds, TableId};
+use raftduck_model::{OnConflict, PartitionId, RowIds, Stamp, TableId};
 use raftduck_rows::batch;
 use raftduck_rows::primary_key::PrimaryKeys;
 
@@ -49,19 +49,19 @@ impl Applier {
         let keys = columns.iter().map(PrimaryKeys::new).collect::<Result<Vec<_>, _>>()?;
 
         // Rows that are replaced in any case need not be found first. Only conflicts, padding and tombstones need their ids.
-        let replaces = |Write { change, unsettled, .. }: &Write| {
-            change.on_conflict == Some(OnConflict::Replace) && change.gone.rows() == 0 && unsettled.since().is_none()
-        };
+        let replaces =
+            |Write { change, .. }: &Write| change.on_conflict == Some(OnConflict::Replace) && change.gone.rows() == 0;
+        let since = writes.iter().filter_map(|write| write.unsettled.since()).min();
         let mut holders: BTreeMap<PartitionId, KeyHolders<'_>> = BTreeMap::new();
         if writes.iter().all(replaces)
             && past::can_move(all.num_rows(), stored_columns(table))
             && !self.catalog.learned.pads.are_in(table.id)
             && !self.held_by_deleting(table.id, 2 * all.num_rows() as u64)?.1
+            && !since.map_or(Ok(false), |since| self.may_be_blocked(entries, &sought, &keys, since))?
         {
             let indexes = columns.iter().zip(&*writes).flat_map(|(keys, write)| repeat_n(write.index, keys.num_rows()));
             replaced.keys = Some((sought, indexes.collect()));
         } else {
-            let since = writes.iter().filter_map(|write| write.unsettled.since()).min();
             let (_, (found, deleted)) = self.write_entries(entries, None, |connection, _, _| {
                 let deleted = since.map(|since| sought.find_deleted(connection, since)).transpose()?;
                 Ok((sought.find(connection)?, deleted.unwrap_or_default()))
@@ -95,6 +95,21 @@ impl Applier {
             }
         }
         Ok(replaced)
+    }
+
+    /// Whether a write may meet an unsettled one: a stored write from this stamp on, or another of these.
+    fn may_be_blocked(
+        &self,
+        entries: &[DecodedEntry],
+        sought: &SoughtKeys,
+        keys: &[PrimaryKeys],
+        since: Stamp,
+    ) -> Result<bool, Fault> {
+        let mut seen = HashSet::new();
+        if !keys.iter().flat_map(PrimaryKeys::iter).all(|key| seen.insert(key)) {
+            return Ok(true);
+        }
+        Ok(self.write_entries(entries, None, |connection, _, _| sought.are_changed(connection, since))?.1)
     }
 
     /// Fails unless the rows that an entry deletes exist. Otherwise a key may be taken only by the next version of its own

@@ -96,6 +96,22 @@ async fn an_update_of_a_row_that_an_unsettled_transaction_has_replaced_is_blocke
 }
 
 #[tokio::test]
+async fn a_replacement_is_blocked_only_by_an_unsettled_write_of_one_of_its_keys() {
+    let (mut replica, open) = (Replica::with_notes().await, writer(1));
+    replica.upsert(None, &rows(0, 6), OnConflict::Replace).await;
+    replica.upsert(Some(open), &rows(1, 1), OnConflict::Replace).await;
+    let blocked = ApplyOutcome::Blocked { holder: open.txn };
+    assert_eq!(replica.upsert(None, &rows(0, 2), OnConflict::Replace).await, blocked);
+    replica.delete(Some(open), RowIds::new(vec![(replica.id_of(events(), 3).await.iter().next().unwrap().0, 3)])).await;
+    assert_eq!(replica.upsert(None, &rows(2, 2), OnConflict::Replace).await, blocked);
+    assert_eq!(replica.upsert(None, &rows(4, 3), OnConflict::Replace).await, written(3));
+    replica.undo(open, None).await;
+    let keys = replica.select("SELECT string_agg(k::VARCHAR ORDER BY k) FROM events", replica.stamp(), None).await;
+    assert_eq!(keys, ["0,1,2,3,4,5,6"]);
+    replica.compare_with_one_that_is_behind().await;
+}
+
+#[tokio::test]
 async fn a_long_row_that_is_deleted_at_once_takes_its_padding_along() {
     let mut replica = Replica::with_notes().await;
     let op = LedgerOp::Write { table: notes().id, parts: vec![PartWrite { writer: None, bytes: 1, deletes: false }] };
