@@ -26,7 +26,7 @@ use crate::write_buffer::Scope;
 const REWRITE_ENTRIES: usize = 1_024;
 const REWRITE_BYTES: usize = 8 << 20;
 /// Deleting so many listed rows takes longer than a transaction of their own adds.
-const SLOW_DELETION_ROWS: usize = 1_024;
+pub(super) const SLOW_DELETION_ROWS: usize = 1_024;
 /// The highest index that the first entry of a log can have.
 const FIRST_INDEX: u64 = 1;
 
