@@ -83,20 +83,19 @@ pub(crate) fn write_chunk(piece: Option<&RecordBatch>, output: &mut DataChunkHan
     Ok(())
 }
 
+#[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for a chunk's raw vectors")]
 fn chunk_of(piece: &RecordBatch) -> Result<DataChunkHandle, Box<dyn Error>> {
     if piece.num_rows() > PIECE {
         return Err("the rows do not fit into one vector".into());
     }
     let chunk = DataChunkHandle::new(&types(piece.schema_ref())?);
     for (place, column) in (0..).zip(piece.columns()) {
-        // SAFETY: The chunk is alive and has this column, with the array's type and room for its rows.
-        #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for this function")]
-        unsafe {
-            let mut vector = ffi::duckdb_data_chunk_get_vector(chunk.get_ptr(), place);
-            match column.as_string_opt() {
-                Some(values) => texts::write(values, vector),
-                None => write_arrow_array_to_vector(column, &mut vector)?,
-            }
+        // SAFETY: The chunk is alive and has this column.
+        let mut vector = unsafe { ffi::duckdb_data_chunk_get_vector(chunk.get_ptr(), place) };
+        match column.as_string_opt() {
+            // SAFETY: The vector has the array's type, and room for its rows.
+            Some(values) => unsafe { texts::write(values, vector) },
+            None => write_arrow_array_to_vector(column, &mut vector)?,
         }
     }
     chunk.set_len(piece.num_rows());

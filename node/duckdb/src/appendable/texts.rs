@@ -1,6 +1,6 @@
 //! Writes texts into a vector of DuckDB. The `duckdb` crate calls the library for each, which checks its UTF-8 again.
 
-use arrow::array::StringArray;
+use arrow::array::{Array, StringArray};
 use duckdb::ffi;
 
 /// A `duckdb_string_t` that holds its text itself. DuckDB compares all of its bytes, so the unused ones are zero.
@@ -29,8 +29,7 @@ pub(super) unsafe fn write(texts: &StringArray, vector: ffi::duckdb_vector) {
     // SAFETY: The caller vouches for the vector, and a `str` is valid UTF-8.
     unsafe {
         let slots = ffi::duckdb_vector_get_data(vector).cast::<InlinedText>();
-        for (row, value) in texts.iter().enumerate() {
-            let text = value.unwrap_or_default();
+        for (row, text) in texts.iter().map(Option::unwrap_or_default).enumerate() {
             match InlinedText::new(text) {
                 Some(inlined) => slots.add(row).write(inlined),
                 None => ffi::duckdb_unsafe_vector_assign_string_element_len(
@@ -40,9 +39,12 @@ pub(super) unsafe fn write(texts: &StringArray, vector: ffi::duckdb_vector) {
                     text.len() as u64,
                 ),
             }
-            if value.is_none() {
-                ffi::duckdb_vector_ensure_validity_writable(vector);
-                ffi::duckdb_validity_set_row_invalid(ffi::duckdb_vector_get_validity(vector), row as u64);
+        }
+        if texts.null_count() > 0 {
+            ffi::duckdb_vector_ensure_validity_writable(vector);
+            let validity = ffi::duckdb_vector_get_validity(vector);
+            for row in (0..texts.len()).filter(|row| texts.is_null(*row)) {
+                ffi::duckdb_validity_set_row_invalid(validity, row as u64);
             }
         }
     }
