@@ -24,6 +24,10 @@ use crate::query::views::Views;
 
 /// Tables that were sent with earlier queries may take this fraction of one query's memory: a fourth.
 const GIVEN_FRACTION: u64 = 4;
+/// DuckDB fills a buffer of 10 MiB before it returns the first row. A query that is cut off after at most so many rows gets a
+/// smaller one.
+const FEW_ROWS: u64 = 1 << 16;
+const SMALL_BUFFER: &str = "1MiB";
 
 /// For the tables at these places, what an index has found: see [`crate::index::probe::Probe::conditions`].
 pub(super) type IndexedRows = BTreeMap<usize, Vec<String>>;
@@ -43,6 +47,7 @@ pub(crate) struct QuerySession {
     memory_bytes: u64,
     /// What is set on the connection for [`QuerySpec::in_any_order`].
     in_any_order: bool,
+    has_small_buffer: bool,
     zone: ConnectionZone,
 }
 
@@ -68,6 +73,7 @@ impl QuerySession {
             given_bytes: 0,
             memory_bytes: 0,
             in_any_order: false,
+            has_small_buffer: false,
             zone: ConnectionZone::default(),
         };
         (0..views.tables.len()).try_for_each(|place| session.create_view(place))?;
@@ -105,6 +111,7 @@ impl QuerySession {
             self.given.clone_from(given);
         }
         self.allow_any_order(spec.in_any_order)?;
+        self.use_small_buffer(spec.max_rows.is_some_and(|rows| rows <= FEW_ROWS))?;
         self.zone.follow(&self.connection, &spec.sql)?;
         Ok(self)
     }
@@ -119,6 +126,16 @@ impl QuerySession {
             self.connection.execute_batch(&format!("SET SESSION preserve_insertion_order = {}", !in_any_order))?;
             self.in_any_order = in_any_order;
         }
+        Ok(())
+    }
+
+    fn use_small_buffer(&mut self, is_small: bool) -> Result<(), Fault> {
+        match (self.has_small_buffer, is_small) {
+            (false, true) => self.connection.execute_batch(&format!("SET streaming_buffer_size = '{SMALL_BUFFER}'"))?,
+            (true, false) => self.connection.execute_batch("RESET streaming_buffer_size")?,
+            _ => {}
+        }
+        self.has_small_buffer = is_small;
         Ok(())
     }
 }
