@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use raftduck_model::limits::REWRITTEN_ROWS;
 use raftduck_model::{GroupId, LogIndex, RowIds, StoreId, TableId};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -22,8 +23,10 @@ use crate::Indexes;
 pub(crate) use self::replicas::LedGroup;
 pub(crate) use self::window::Permit;
 
-/// Deleting a row takes about as long as writing so many bytes: one that is listed, and one in a span of entries.
-const LISTED_ROW_BYTES: usize = 256;
+/// Deleting takes about as long as writing so many bytes: for each run of consecutive rows, for each row in it, and for
+/// each row in a span of entries.
+const RUN_BYTES: usize = 224;
+const LISTED_ROW_BYTES: usize = 32;
 const SPANNED_ROW_BYTES: usize = 4;
 
 #[derive(Default)]
@@ -37,10 +40,7 @@ pub(crate) struct FlowControl {
 impl FlowControl {
     /// Waits until rows of this size may be written to the table, and others deleted. The caller has to set a timeout.
     pub(crate) async fn acquire(&self, table: TableId, bytes: usize, gone: Option<&RowIds>) -> Option<Permit> {
-        let row_bytes = |gone: &RowIds| if gone.spans().is_empty() { LISTED_ROW_BYTES } else { SPANNED_ROW_BYTES };
-        // Longer spans are only hidden.
-        let deleted = gone.map_or(0, |gone| gone.rows().min(raftduck_model::limits::REWRITTEN_ROWS) * row_bytes(gone));
-        match self.window.acquire(table, bytes + deleted) {
+        match self.window.acquire(table, bytes + gone.map_or(0, deletion_bytes)) {
             Ok(permit) => Some(permit),
             Err(granted) => {
                 self.wake.notify_one();
@@ -93,5 +93,42 @@ impl FlowControl {
     /// The stores that writers do not wait for, since they do not keep up.
     pub(crate) fn slow_stores(&self) -> BTreeSet<StoreId> {
         self.replicas.lock().slow_stores()
+    }
+}
+
+/// The written bytes that are as much work as this deletion.
+fn deletion_bytes(gone: &RowIds) -> usize {
+    match gone.rows() {
+        rows if gone.spans().is_empty() => gone.runs().len() * RUN_BYTES + rows * LISTED_ROW_BYTES,
+        rows if rows <= REWRITTEN_ROWS => rows * SPANNED_ROW_BYTES,
+        // Longer spans are only hidden.
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use raftduck_model::EntrySpan;
+
+    use super::*;
+
+    /// How many of 64 such deletions need not wait for the replicas of an idle store.
+    fn admitted(gone: &RowIds) -> usize {
+        let flow = FlowControl::default();
+        let permits = (0..64).map_while(|_| flow.acquire(TableId(1), 100, Some(gone)).now_or_never().flatten());
+        Vec::from_iter(permits).len()
+    }
+
+    #[test]
+    fn hidden_spans_take_no_room() {
+        let span = |rows: usize| RowIds::of_spans(vec![EntrySpan { first: 0, last: 9, rows: rows as u32 }]);
+        assert_eq!([REWRITTEN_ROWS, REWRITTEN_ROWS + 1].map(|rows| admitted(&span(rows))), [3, 64]);
+    }
+
+    #[test]
+    fn consecutive_rows_take_less_room_than_scattered_ones() {
+        let listed = |step: u32| RowIds::new((0..4_096).map(|row| (1, row * step)).collect());
+        assert_eq!([2, 1].map(|step| admitted(&listed(step))), [3, 24]);
     }
 }

@@ -142,7 +142,7 @@ impl<'a> RowChange<'a> {
             if let (parts, false) = self.find(None, PROBED_ROWS).await? {
                 return Ok((parts, false));
             }
-            self.rounds = Some(self.search.plan_rounds().await);
+            self.rounds = Some(self.search.plan_spans().await.rounds);
         }
         let Some(round) = self.rounds.as_mut().and_then(VecDeque::pop_front) else {
             return self.find(None, DELETE_BATCH_ROWS).await;

@@ -26,6 +26,7 @@ use raftduck_query::{Execution, Snapshot, StatementError};
 use self::plan::{Plan, Planner, SpooledPlan};
 use self::recheck::FoundKeys;
 use self::search::Search;
+use self::spans::SpanPlan;
 use super::blocking::compute;
 use super::returning::Returning;
 use super::spool::PIECE_BYTES;
@@ -152,17 +153,9 @@ impl Change<'_> {
         let work = self.search.work;
         // A span would include the rows that policies hide.
         let deletes_freely = self.search.deletes() && !self.search.permit.is_restricted();
-        if self.keeps_progress && deletes_freely && work.asked.snapshot == Snapshot::Newest {
-            // The search below finds what conflicts leave, and reports an error of the condition.
-            for _ in 0..SPAN_ATTEMPTS {
-                let mut conflict = None;
-                for round in self.search.plan_rounds().await {
-                    conflict = self.write(round?, Extent::Piece).await?.or(conflict);
-                }
-                if conflict.is_none() {
-                    break;
-                }
-            }
+        let may_span = self.keeps_progress && deletes_freely && work.asked.snapshot == Snapshot::Newest;
+        if may_span && self.delete_spans().await? {
+            return Ok(None);
         }
         let mut sql = self.search.query(self.not_own(), false).await?;
         if self.search.head.merge.is_some() {
@@ -187,6 +180,27 @@ impl Change<'_> {
             }
         }
         Ok(conflict)
+    }
+
+    /// Returns whether no row is left to delete. A search finds what conflicts leave, and reports an error of the condition.
+    async fn delete_spans(&mut self) -> Result<bool, StatementError> {
+        for _ in 0..SPAN_ATTEMPTS {
+            let SpanPlan { rounds, mut rest } = self.search.plan_spans().await;
+            let (is_complete, mut conflict) = (rest.is_some(), None);
+            for round in rounds {
+                let mut parts = round?;
+                // In the same round, since a search after the spans would wait for their followers.
+                if let Some(rest) = rest.take() {
+                    parts.extend(self.plan(rest, true).await?.parts);
+                    parts.sort_by_key(|planned| planned.part.partition);
+                }
+                conflict = self.write(parts, Extent::Piece).await?.or(conflict);
+            }
+            if conflict.is_none() {
+                return Ok(is_complete);
+            }
+        }
+        Ok(false)
     }
 
     async fn plan(&mut self, found: Vec<RecordBatch>, is_large: bool) -> Result<Plan, StatementError> {

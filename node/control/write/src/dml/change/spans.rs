@@ -5,7 +5,7 @@
 //! matching rows in blocks of log entries, and neighbouring blocks in which all rows match become an [`EntrySpan`].
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use arrow::array::RecordBatch;
 use bytes::BytesMut;
@@ -33,13 +33,31 @@ const MIN_SPAN_ROWS: u32 = 1_024;
 type Rounds = VecDeque<Vec<(PartitionId, RowIds)>>;
 type RowCounts = BTreeMap<PartitionId, u64>;
 
+/// How a DELETE gets rid of most of its rows.
+#[derive(Default)]
+pub struct SpanPlan {
+    /// The parts of each round.
+    pub rounds: VecDeque<Result<Vec<PlannedPart>, StatementError>>,
+    /// The ids of all other matching rows, if there is one round and they are few.
+    pub rest: Option<Vec<RecordBatch>>,
+}
+
+/// Which rows a query looks for, by the value of the statement's condition.
+#[derive(Clone, Copy)]
+enum RowTest<'a> {
+    True,
+    NotTrue,
+    /// Or NULL in one of these columns. The statistics of row groups answer that, unlike [`Self::NotTrue`].
+    False(&'a [String]),
+}
+
 impl Search<'_> {
-    /// The parts of each round. After an error there are none: the search for the remaining rows then finds them all,
-    /// or reports it.
-    pub async fn plan_rounds(&self) -> VecDeque<Result<Vec<PlannedPart>, StatementError>> {
-        let rounds = self.find_rounds().await.inspect_err(|error| tracing::debug!(%error, "no spans were found"));
+    /// After an error it is empty: the search for the remaining rows then finds them all, or reports it.
+    pub async fn plan_spans(&self) -> SpanPlan {
+        let found = self.find_rounds().await.inspect_err(|error| tracing::debug!(%error, "no spans were found"));
+        let (rounds, rest) = found.unwrap_or_default();
         let parts = |round: Vec<_>| round.iter().map(|(partition, spans)| self.deletion(*partition, spans)).collect();
-        rounds.unwrap_or_default().into_iter().map(parts).collect()
+        SpanPlan { rounds: rounds.into_iter().map(parts).collect(), rest }
     }
 
     fn deletion(&self, partition: PartitionId, spans: &RowIds) -> Result<PlannedPart, StatementError> {
@@ -50,60 +68,75 @@ impl Search<'_> {
         Ok(PlannedPart { part, rows: spans.rows() as u64 })
     }
 
-    async fn find_rounds(&self) -> Result<Rounds, StatementError> {
+    async fn find_rounds(&self) -> Result<(Rounds, Option<Vec<RecordBatch>>), StatementError> {
         // The same number of rows means the same rows only where no open transaction has added any.
         let settled = settled_index(self.work, &self.table).await?.unwrap_or(u64::MAX);
-        let (least, hides) = (self.work.control.limits.min_span_rows.max(1), self.view.meta.has(Feature::HiddenSpans));
-        if hides && self.head.filter.is_none() {
-            let rows = self.count_rows(0, settled).await?;
-            let are_many = rows.values().sum::<u64>() >= least;
-            return Ok(Rounds::from_iter(are_many.then(|| self.common_span(0..=settled, rows))));
-        }
-        let Some(first) = self.outermost(0, settled, "ASC", ["", ""]).await? else { return Ok(Rounds::new()) };
-        // All partitions begin with the same span, so that one comparison hides it.
-        let (before, (end, rows)) = match hides {
-            true => tokio::try_join!(self.last_before(first), self.leading_matches(first, settled))?,
-            false => (None, (first, RowCounts::new())),
-        };
-        let (others, mut rounds) = (self.count_matches(end, settled, least).await?, Rounds::new());
-        if others >= least
-            && let Some(last) = self.outermost(end, settled, "DESC", ["", ""]).await?
+        let least = self.work.control.limits.min_span_rows.max(1);
+        let Some((span, rows)) = self.leading_span(settled).await? else { return Ok(Default::default()) };
+        // After the count, so that it has the new version of a row which was updated before that. Concurrent loads leave a
+        // few batches of such rows.
+        let (rest, mut rounds) = (self.few_matches(span.end, least.saturating_mul(2)).await?, Rounds::new());
+        if rest.is_none()
+            && let Some(last) = self.outermost(span.end, settled, "DESC", RowTest::True).await?
         {
-            rounds = in_rounds(&self.mixed_blocks(end, last).await?);
+            rounds = in_rounds(&self.mixed_blocks(span.end, last).await?);
         }
-        if first < end && rows.values().sum::<u64>() + others >= least {
-            rounds.push_front(self.common_span(before.map_or(0, |before| before + 1)..=end - 1, rows));
+        let others = rest.as_ref().map_or(least, |rest| rest.iter().map(|ids| ids.num_rows() as u64).sum());
+        if rows.is_empty() || rows.values().sum::<u64>() + others < least {
+            return Ok((rounds, None));
         }
-        Ok(rounds)
+        let Some(entries) = self.common_span(span.start..=span.end - 1, rows) else { return Ok((rounds, None)) };
+        rounds.push_front(entries);
+        Ok((rounds, rest))
     }
 
-    /// The `_idx` of the first row in this range and order that meets the condition between these words.
+    /// The range in which all rows match and before which none does, with their numbers. None if no settled row matches.
+    /// All partitions begin with this span, so that one comparison hides it.
+    async fn leading_span(&self, settled: u64) -> Result<Option<(Range<u64>, RowCounts)>, StatementError> {
+        let hides = self.view.meta.has(Feature::HiddenSpans);
+        if hides && self.head.filter.is_none() {
+            return Ok(Some((0..settled.saturating_add(1), self.count_rows(0, settled).await?)));
+        }
+        let Some(first) = self.outermost(0, settled, "ASC", RowTest::True).await? else { return Ok(None) };
+        if !hides {
+            return Ok(Some((first..first, RowCounts::new())));
+        }
+        let (before, (end, rows)) = tokio::try_join!(self.last_before(first), self.leading_matches(first, settled))?;
+        Ok(Some((before.map_or(0, |before| before + 1)..end, rows)))
+    }
+
+    /// The `_idx` of the first such row in this range and order.
     async fn outermost(
         &self,
         first: u64,
         last: u64,
         order: &str,
-        [before, after]: [&str; 2],
+        test: RowTest<'_>,
     ) -> Result<Option<u64>, StatementError> {
-        let select = format!("SELECT _idx {} AND {before}", self.rows(first, last));
-        let sql = self.around_condition(&select, &format!("{after} ORDER BY _idx {order} LIMIT 1"));
+        let or_null = |column: &String| format!("OR {}.{} IS NULL ", quote(&self.head.alias), quote(column));
+        let (before, after) = match test {
+            RowTest::True => ("", String::new()),
+            RowTest::NotTrue => ("", "IS NOT TRUE".to_owned()),
+            RowTest::False(columns) => ("NOT", columns.iter().map(or_null).collect()),
+        };
+        let select = format!("SELECT _idx {} AND ({before}", self.rows(first, last));
+        let sql = self.around_condition(&select, &format!("{after}) ORDER BY _idx {order} LIMIT 1"));
         Ok(self.numbers(&sql).await?.pop().map(|[index]| index))
     }
 
-    /// The number of matching rows in this range, up to `most`.
-    async fn count_matches(&self, first: u64, last: u64, most: u64) -> Result<u64, StatementError> {
-        let select = format!("SELECT count(*) FROM (SELECT _idx {} AND", self.rows(first, last));
-        let sql = self.around_condition(&select, &format!("LIMIT {most})"));
-        Ok(self.numbers(&sql).await?.pop().map_or(0, |[rows]| rows))
+    /// The ids of the matching rows from this `_idx` on. None if there are more than `most`.
+    async fn few_matches(&self, first: u64, most: u64) -> Result<Option<Vec<RecordBatch>>, StatementError> {
+        let sql = self.query(Some(format!("{}._idx >= {first}", quote(&self.head.alias))), false).await?;
+        let asked = self.request_for(&sql, Some(most));
+        let (ids, has_more) = gather(Execution { asked: &asked, ..self.work }, || self.view_now(), &sql.text).await?;
+        Ok((!has_more).then_some(ids))
     }
 
     /// The `_idx` before which all rows in this range match, as the first does, and how many these are in each partition.
     async fn leading_matches(&self, first: u64, last: u64) -> Result<(u64, RowCounts), StatementError> {
-        // With NOT and IS NULL of a column, the statistics of row groups answer. With IS NOT TRUE, they do not.
-        let (compared, alias) = (self.analyse().await?.compared, quote(&self.head.alias));
-        let nulls = compared.iter().flatten().map(|column| format!(" OR {alias}.{} IS NULL", quote(column)));
-        let or_null = String::from_iter(nulls) + ")";
-        let end = self.outermost(first, last, "ASC", ["(NOT", &or_null]).await?.unwrap_or(last + 1);
+        let compared = self.analyse().await?.compared;
+        let is_false = RowTest::False(compared.as_deref().unwrap_or_default());
+        let end = self.outermost(first, last, "ASC", is_false).await?.unwrap_or(last + 1);
         let rows = self.count_rows(first, end.saturating_sub(1)).await?;
         if compared.is_some() {
             return Ok((end, rows));
@@ -114,7 +147,7 @@ impl Search<'_> {
         if self.numbers(&self.around_condition(&select, "")).await? == [[rows.values().sum::<u64>()]] {
             return Ok((end, rows));
         }
-        let end = self.outermost(first, last, "ASC", ["", "IS NOT TRUE"]).await?.unwrap_or(last + 1);
+        let end = self.outermost(first, last, "ASC", RowTest::NotTrue).await?.unwrap_or(last + 1);
         Ok((end, self.count_rows(first, end.saturating_sub(1)).await?))
     }
 
@@ -126,8 +159,8 @@ impl Search<'_> {
         Ok(self.numbers(&sql).await?.into_iter().map(|[part, rows]| (PartitionId(part as u32), rows)).collect())
     }
 
-    /// The entries for a span in which all rows match.
-    fn common_span(&self, span: RangeInclusive<u64>, mut rows: RowCounts) -> Vec<(PartitionId, RowIds)> {
+    /// The entries for a span in which all rows match. None if a partition has more of them than an entry can say.
+    fn common_span(&self, span: RangeInclusive<u64>, mut rows: RowCounts) -> Option<Vec<(PartitionId, RowIds)>> {
         let has_floor = *span.start() == 0 && !self.table.is_replicated();
         for partition in self.view.meta.partitioning().filter(|_| has_floor).iter().flat_map(|map| map.partitions()) {
             rows.entry(partition).or_default();
@@ -136,7 +169,7 @@ impl Search<'_> {
         let entry = |(partition, rows): (PartitionId, u64)| {
             Some((partition, RowIds::of_spans(vec![EntrySpan { first, last, rows: rows.try_into().ok()? }])))
         };
-        rows.into_iter().filter_map(entry).collect()
+        rows.into_iter().map(entry).collect()
     }
 
     /// The clauses FROM and WHERE for the table's rows in a range of `_idx`.
