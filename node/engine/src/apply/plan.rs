@@ -140,7 +140,7 @@ pub(crate) fn plan<'a>(
         // A new leader's clock may be behind the previous leader's, but log time never goes back.
         let time = previous.max(entry.time);
         let keys = all_keys.entry(entry.part).or_insert_with(|| PendingKeys::new(entry.part, known));
-        let (effect, verdict) = apply_to_ledger(&mut plan, keys, known.values, entry, time);
+        let (effect, verdict) = apply_to_ledger(&mut plan, keys, entry, time);
         let outcome = match &entry.action {
             Action::Nothing if entry.ledger.is_some() => ApplyOutcome::Verdict(verdict),
             Action::Blocked(holder) => ApplyOutcome::Blocked { holder: *holder },
@@ -148,9 +148,7 @@ pub(crate) fn plan<'a>(
             Action::Rejected(reason) => ApplyOutcome::Rejected { reason: reason.clone() },
             Action::KeysChecked { duplicate } => ApplyOutcome::KeysChecked { duplicate: *duplicate },
             Action::Rows(rows) => append(&mut plan, keys, entry, rows, &effect, time),
-            Action::Transaction(transaction) => {
-                apply_transaction(&mut plan, keys, known.values, entry, transaction, time)
-            }
+            Action::Transaction(transaction) => apply_transaction(&mut plan, keys, entry, transaction, time),
             Action::Maintenance(transaction) => {
                 let held = apply_changes(&mut plan, known.values, entry, transaction);
                 ApplyOutcome::KeyTransaction { held, index: LogIndex(entry.id.index) }
@@ -248,13 +246,13 @@ fn append(
 fn apply_to_ledger(
     plan: &mut TransactionPlan,
     keys: &mut PendingKeys<'_>,
-    known: &KeyValues,
     entry: &DecodedEntry,
     time: LogTime,
 ) -> (Effect, Verdict) {
     let Some(command) = entry.ledger.as_deref() else { return (Effect::None, Verdict::Done) };
     let is_key_used = command.op.requests().iter().any(|request| keys.get(plan, request.key, time).is_some());
-    let (index, changes) = (LogIndex(entry.id.index), plan.values.entry(entry.part).or_default());
+    let (index, known) = (LogIndex(entry.id.index), keys.before.values);
+    let changes = plan.values.entry(entry.part).or_default();
     let ledger = Ledger { partition: entry.part, keys: KeyView { before: known, since: changes } };
     if let Some(table) =
         entry.action.table().filter(|_| entry.change.as_ref().is_some_and(|it| !it.gone.spans().is_empty()))
@@ -279,7 +277,6 @@ fn apply_to_ledger(
 fn apply_transaction(
     plan: &mut TransactionPlan,
     keys: &mut PendingKeys<'_>,
-    known: &KeyValues,
     entry: &DecodedEntry,
     transaction: &Transaction,
     time: LogTime,
@@ -292,7 +289,7 @@ fn apply_transaction(
         Some(found) => return ApplyOutcome::Parts(vec![PartOutcome::KeyReused { index: found.index }]),
         None => {}
     }
-    let held = apply_changes(plan, known, entry, transaction);
+    let held = apply_changes(plan, keys.before.values, entry, transaction);
     let record = KeyRecord { body: transaction.body, rows: held.into(), index };
     keys.insert(
         plan,
