@@ -103,7 +103,10 @@ impl QuerySession {
             self.memory_bytes = memory_bytes;
         }
         let changed: Vec<&QueryTable> = given.iter().filter(|table| !self.given.contains(table)).collect();
-        self.given_bytes = given::bytes_within(given, memory_bytes)?;
+        // Unchanged tables have their size, but this query may have less memory.
+        if !changed.is_empty() || self.given_bytes > memory_bytes {
+            self.given_bytes = given::bytes_within(given, memory_bytes)?;
+        }
         if !changed.is_empty() {
             // All stores need the rows in the same order, since sums of floating-point numbers depend on it.
             self.allow_any_order(false)?;
