@@ -97,6 +97,10 @@ impl Applier {
         if is_large && entries.len() > 1 {
             return Err(Fault::Statement("they delete too many rows for one transaction".into()));
         }
+        // Only the check of keys changes entries.
+        if entries.iter().filter_map(|entry| entry.change.as_ref()).all(|change| change.on_conflict.is_none()) {
+            return Ok((assumed, rewrites));
+        }
         let plan = self.plan(&decided);
         // A write that takes no effect leaves its idempotency key to later entries.
         for position in positions {
