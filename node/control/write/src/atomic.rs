@@ -3,9 +3,9 @@
 //! They join the session's transaction, or get one of their own. A write that fits into one log entry needs none,
 //! and small inserts share one.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -52,6 +52,8 @@ pub(crate) struct Atomic<'a> {
     progress: Mutex<Progress>,
     turn: Mutex<Turn>,
     is_looked_up: AtomicBool,
+    /// What [`Self::earlier`] has found.
+    found: OnceLock<Done>,
 }
 
 /// How much of a request's writes some parts are.
@@ -98,6 +100,7 @@ impl<'a> Atomic<'a> {
             progress,
             turn: Mutex::default(),
             is_looked_up: AtomicBool::new(false),
+            found: OnceLock::new(),
         })
     }
 
@@ -131,11 +134,16 @@ impl<'a> Atomic<'a> {
     /// What an earlier request under the client's key has done.
     pub(crate) async fn earlier(&self) -> Result<Option<Done>, WriteError> {
         let Some(home) = self.key_home else { return Ok(None) };
+        if let Some(done) = self.found.get() {
+            return Ok(Some(*done));
+        }
         self.is_looked_up.store(true, Relaxed);
         let (_, CommitKey { key, body, .. }) = self.commit_key(home);
         match self.control.router.committed(home, key, self.request.deadline).await.map_err(WriteError::Unwritten)? {
             None => Ok(None),
-            Some(found) if found.body == body => Ok(Some(Done { rows: found.rows.into(), is_duplicate: true })),
+            Some(found) if found.body == body => {
+                Ok(Some(*self.found.get_or_init(|| Done { rows: found.rows.into(), is_duplicate: true })))
+            }
             Some(found) if key::is_committed_body(found.body) => Err(WriteError::KeyReused),
             Some(_) => Err(WriteError::KeyOfEarlierLevel),
         }
