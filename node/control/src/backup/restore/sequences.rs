@@ -1,7 +1,7 @@
 //! Makes sure that no sequence hands out a value that a restored row has.
 
 use raftduck_cluster::catalog;
-use raftduck_model::catalog::{Catalog, Definition, Object, ObjectKind, Sequence};
+use raftduck_model::catalog::{Catalog, Definition, NextValues, Object, ObjectKind, Sequence};
 use raftduck_model::ident::quote;
 use raftduck_model::meta::MetaCommand;
 use raftduck_request::problem::Problem;
@@ -17,7 +17,7 @@ impl Restore<'_> {
     /// Sets the next value of each sequence in the plan, whose tables have to be staged. Returns notes for the user.
     pub(super) async fn position_sequences(&self, plan: &mut Plan) -> Result<Vec<String>, Problem> {
         let live = retry(|| live_catalog(self.control)).await?;
-        let (mut inferred, mut unsafe_names) = (Vec::new(), Vec::new());
+        let (mut inferred, mut positioned) = (Vec::new(), Vec::new());
         for object in &mut plan.objects {
             let Definition::Sequence(mut sequence) = object.definition else { continue };
             let mut is_safe = true;
@@ -31,7 +31,12 @@ impl Restore<'_> {
                 inferred.extend(is_safe.then(|| object.name.to_string()));
             }
             object.definition = Definition::Sequence(sequence);
-            if !(self.advance_namesake(&live, object, &sequence).await? && is_safe) {
+            positioned.push((&*object, sequence, is_safe));
+        }
+        let current = retry(|| catalog::next_values(self.control, &live)).await?;
+        let mut unsafe_names = Vec::new();
+        for (object, sequence, is_safe) in positioned {
+            if !(self.advance_namesake(&live, &current, object, &sequence).await? && is_safe) {
                 unsafe_names.push(object.name.to_string());
             }
         }
@@ -71,13 +76,18 @@ impl Restore<'_> {
 
     /// If the cluster has a sequence of this name already, restored tables call that one. Moves it to where the backup's
     /// stands, which leaves a gap. Returns false if it would end before.
-    async fn advance_namesake(&self, live: &Catalog, object: &Object, restored: &Sequence) -> Result<bool, Problem> {
+    async fn advance_namesake(
+        &self,
+        live: &Catalog,
+        current: &NextValues,
+        object: &Object,
+        restored: &Sequence,
+    ) -> Result<bool, Problem> {
         let Some(Object { id, definition: Definition::Sequence(namesake), .. }) =
             live.object(ObjectKind::Sequence, &object.name)
         else {
             return Ok(true);
         };
-        let current = retry(|| catalog::next_values(self.control, live)).await?;
         let Some(Some(next)) = current.get(id).copied() else { return Ok(true) };
         let is_same_direction = namesake.increment.signum() == restored.increment.signum();
         let target = restored.next.filter(|_| is_same_direction);
