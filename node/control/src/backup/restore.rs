@@ -27,6 +27,8 @@ use plan::Plan;
 
 /// The most operations in one change of the catalog. The meta group measures the whole catalog for each.
 const BATCH_OPS: usize = 512;
+/// The most names in a note for the user.
+const NOTED_NAMES: usize = 20;
 
 struct Restore<'a> {
     gateway: &'a Gateway,
@@ -113,6 +115,14 @@ async fn publish(control: &Control, plan: &Plan, is_whole: bool) -> Result<(), P
 pub(super) async fn discard(control: &Control, record: &Record) -> Result<(), Problem> {
     let name = plan::staging_schema(record);
     change(control, vec![CatalogOp::DropSchema { name, if_exists: true, cascade: true, keep_until: None }]).await
+}
+
+/// None without names.
+fn note(text: &str, mut names: Vec<String>) -> Option<String> {
+    if names.len() > NOTED_NAMES {
+        names.splice(NOTED_NAMES.., ["…".to_owned()]);
+    }
+    (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
 }
 
 async fn live_catalog(control: &Control) -> Result<Catalog, Problem> {

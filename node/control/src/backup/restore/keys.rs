@@ -13,12 +13,9 @@ use raftduck_model::{KeyDigest, Partitioning, TableId, limits};
 use raftduck_request::caller::reserved_keys::INSERT_KEYS;
 use raftduck_request::problem::{Code, Problem};
 
-use super::Restore;
+use super::{Restore, note};
 use crate::backup::retry::retry;
 use crate::jobs;
-
-/// How many queues the note names.
-const NAMED_QUEUES: usize = 20;
 
 /// All keys of one partition of the backup.
 type Keys = BTreeMap<Bytes, VersionedValue>;
@@ -50,10 +47,8 @@ impl Restore<'_> {
             self.claim.update(|record| record.checkpoint.partitions += 1);
         }
         let queues = retry(|| jobs::queues(control, control.deadline())).await?;
-        let mut names: Vec<&str> = queues.iter().take(NAMED_QUEUES).map(|info| info.queue.as_str()).collect();
-        names.extend((queues.len() > NAMED_QUEUES).then_some("…"));
-        let note = || format!("queues are paused until `raftduck queue resume QUEUE`: {}", names.join(", "));
-        Ok((!names.is_empty()).then(note))
+        let names = queues.iter().map(|info| info.queue.to_string()).collect();
+        Ok(note("queues are paused until `raftduck queue resume QUEUE`", names))
     }
 }
 

@@ -7,11 +7,8 @@ use raftduck_model::meta::MetaCommand;
 use raftduck_request::problem::Problem;
 
 use super::plan::{Plan, PlannedTable};
-use super::{Restore, live_catalog};
+use super::{Restore, live_catalog, note};
 use crate::backup::retry::retry;
-
-/// How many sequences a note names.
-const NAMED_SEQUENCES: usize = 20;
 
 impl Restore<'_> {
     /// Sets the next value of each sequence in the plan, whose tables have to be staged. Returns notes for the user.
@@ -98,11 +95,4 @@ impl Restore<'_> {
         }
         Ok(true)
     }
-}
-
-fn note(text: &str, mut names: Vec<String>) -> Option<String> {
-    if names.len() > NAMED_SEQUENCES {
-        names.splice(NAMED_SEQUENCES.., ["…".to_owned()]);
-    }
-    (!names.is_empty()).then(|| format!("{text}: {}", names.join(", ")))
 }
