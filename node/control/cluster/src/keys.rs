@@ -135,6 +135,18 @@ pub fn transact<'a>(
     })
 }
 
+/// Changes the gateways' own keys, which may be any of the partition. Returns whether the conditions held.
+pub async fn transact_own(
+    control: &Control,
+    partition: PartitionId,
+    compare: Vec<Compare>,
+    then: Vec<Change>,
+    deadline: Instant,
+) -> Result<bool, AppendError> {
+    let transaction = Transaction { request: KeyDigest(rand::random()), compare, then, ..Transaction::default() };
+    Ok(control.router.transact(partition, &transaction, deadline).await?.held)
+}
+
 /// The error of a transaction that is not known to be committed. It was sent under `key`.
 fn commit_unknown(error: AppendError, key: String) -> Problem {
     let hint = format!("send the same request again with the header `Idempotency-Key: {key}`: nothing changes twice");

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use raftduck_model::kv::{Change, Compare, Expected, Expiry, Transaction};
-use raftduck_model::{KeyDigest, PartitionId};
+use raftduck_model::PartitionId;
+use raftduck_model::kv::{Change, Compare, Expected, Expiry};
 use tokio::time::{Instant, sleep_until, timeout};
 use uuid::Uuid;
 
 use crate::control::Control;
+use crate::keys::transact_own;
 use crate::route::AppendError;
 
 const LEASE_TIME: Duration = Duration::from_secs(10);
@@ -103,8 +104,7 @@ impl Lease {
     }
 
     async fn transact(&self, expected: Expected, then: Vec<Change>, deadline: Instant) -> Result<bool, AppendError> {
-        let (key, compare) = (KeyDigest(rand::random()), vec![Compare { key: self.key.clone(), expected }]);
-        let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
-        Ok(self.control.router.transact(self.partition, &transaction, deadline).await?.held)
+        let compare = vec![Compare { key: self.key.clone(), expected }];
+        transact_own(&self.control, self.partition, compare, then, deadline).await
     }
 }

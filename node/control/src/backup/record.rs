@@ -9,11 +9,11 @@ use bytes::Bytes;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use raftduck_cluster::control::Control;
-use raftduck_cluster::keys::KeyReader;
+use raftduck_cluster::keys::{KeyReader, transact_own};
 use raftduck_cluster::lease::Lease;
 use raftduck_maintenance::archive::RESTORING;
-use raftduck_model::kv::{Change, Compare, Expected, Transaction};
-use raftduck_model::{KeyDigest, LogIndex, PartitionId};
+use raftduck_model::kv::{Change, Compare, Expected};
+use raftduck_model::{LogIndex, PartitionId};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_wire::http::{Consistency, OperationInfo, OperationKind, OperationRequest, OperationState};
 use serde::{Deserialize, Serialize};
@@ -223,21 +223,7 @@ fn deletion(key: Bytes) -> Change {
     Change { key, value: None }
 }
 
+/// Returns whether the conditions held.
 async fn write(control: &Control, compare: Vec<Compare>, then: Vec<Change>) -> Result<bool, Problem> {
-    let transaction = Transaction { request: KeyDigest(rand::random()), compare, then, ..Transaction::default() };
-    transact(control, PARTITION, &transaction).await
-}
-
-/// Returns whether the conditions held. Unlike a client's transaction, this one may have any keys of the partition.
-pub(super) async fn transact(
-    control: &Control,
-    partition: PartitionId,
-    transaction: &Transaction,
-) -> Result<bool, Problem> {
-    Ok(control
-        .router
-        .transact(partition, transaction, control.deadline())
-        .await
-        .map_err(|error| Problem::from(&error))?
-        .held)
+    transact_own(control, PARTITION, compare, then, control.deadline()).await.map_err(|error| Problem::from(&error))
 }

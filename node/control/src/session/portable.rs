@@ -11,10 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use jiff::Timestamp;
 use raftduck_cluster::control::Control;
-use raftduck_cluster::keys::KeyReader;
+use raftduck_cluster::keys::{KeyReader, transact_own};
 use raftduck_cluster::write_error::WriteError;
-use raftduck_model::kv::{self, Change, Compare, Expected, Expiry, Transaction};
-use raftduck_model::{Feature, KeyDigest, PartitionId};
+use raftduck_model::kv::{self, Change, Compare, Expected, Expiry};
+use raftduck_model::{Feature, PartitionId};
 use raftduck_request::problem::Problem;
 use raftduck_wire::http::Consistency;
 use raftduck_wire::proto::store::KeyWithValue;
@@ -123,9 +123,7 @@ impl<'a> SessionKey<'a> {
     }
 
     async fn transact(&self, compare: Vec<Compare>, then: Vec<Change>) -> Result<(), Problem> {
-        let key = KeyDigest(rand::random());
-        let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
-        let done = self.control.router.transact(self.partition, &transaction, self.control.deadline()).await;
+        let done = transact_own(self.control, self.partition, compare, then, self.control.deadline()).await;
         done.map(drop).map_err(|error| {
             let problem = Problem::from(WriteError::Append { error, key: None, created: false });
             let detail = format!("the session's state cannot be stored: {problem}");

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use raftduck_cluster::control::Control;
-use raftduck_cluster::keys::KeyReader;
-use raftduck_model::kv::{self, Change, Compare, Expected, Expiry, Transaction};
-use raftduck_model::{Feature, KeyDigest, LogIndex, PartitionId, Table, limits};
+use raftduck_cluster::keys::{KeyReader, transact_own};
+use raftduck_model::kv::{self, Change, Compare, Expected, Expiry};
+use raftduck_model::{Feature, LogIndex, PartitionId, Table, limits};
 use raftduck_query::Execution;
 use raftduck_query::stored_rows::StoredRows;
 use raftduck_request::problem::Problem;
@@ -73,17 +73,13 @@ impl Truncation {
         let record = Self { timeline: meta.timeline(), indexes, ..Self::default() };
         let value = serde_json::to_vec(&record).map_err(|error| Problem::internal(&error))?;
         let expected = known.map_or(Expected::Absent, |known| Expected::Revision(LogIndex(known.revision)));
-        let transaction = Transaction {
-            request: KeyDigest(rand::random()),
-            compare: vec![Compare { key: key(table), expected }],
-            then: vec![
-                Change { key: key(table), value: Some(value.into()) },
-                Expiry { key: key(table), after: LIFETIME }.change(),
-            ],
-            ..Transaction::default()
-        };
+        let compare = vec![Compare { key: key(table), expected }];
+        let then = vec![
+            Change { key: key(table), value: Some(value.into()) },
+            Expiry { key: key(table), after: LIFETIME }.change(),
+        ];
         let partition = kv::bucket_of(&table.id.to_string(), partitions);
-        let written = control.router.transact(partition, &transaction, asked.deadline).await;
+        let written = transact_own(control, partition, compare, then, asked.deadline).await;
         written.map(drop).map_err(|error| Problem::from(&error.nothing_written()))
     }
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use raftduck_model::PartitionId;
 use raftduck_model::hash::body_digest;
 use raftduck_model::kv::{self, Change, Compare, Expected};
 use raftduck_model::ledger::TxnId;
-use raftduck_model::{KeyDigest, PartitionId};
 use raftduck_txn::{Claim, Resource, Status};
 use raftduck_wire::http::Consistency;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::{Savepoint, Transaction};
 use crate::control::Control;
 use crate::keeper::State;
-use crate::keys::KeyReader;
+use crate::keys::{KeyReader, transact_own};
 use crate::wait::Wait;
 use crate::write_error::WriteError;
 
@@ -256,14 +256,10 @@ async fn update<T>(
         }
         let value = Some(serde_json::to_vec(&new).map_err(WriteError::internal)?.into()).filter(|_| !new.is_empty());
         let expected = found.map_or(Expected::Absent, |found| Expected::Value(found.value));
-        let swap = kv::Transaction {
-            request: KeyDigest(rand::random()),
-            compare: vec![Compare { key: key.clone(), expected }],
-            then: vec![Change { key: key.clone(), value }],
-            ..kv::Transaction::default()
-        };
-        let swapped = control.router.transact(partition, &swap, deadline).await;
-        if swapped.map_err(|error| WriteError::Unwritten(error.nothing_written()))?.held {
+        let compare = vec![Compare { key: key.clone(), expected }];
+        let then = vec![Change { key: key.clone(), value }];
+        let swapped = transact_own(control, partition, compare, then, deadline).await;
+        if swapped.map_err(|error| WriteError::Unwritten(error.nothing_written()))? {
             return Ok(outcome);
         }
     }

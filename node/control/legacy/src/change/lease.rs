@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use raftduck_cluster::keys::transact_own;
 use raftduck_cluster::route::AppendError;
 use raftduck_cluster::write_error::WriteError;
-use raftduck_model::kv::{Change, Compare, Expected, Expiry, Transaction};
-use raftduck_model::{KeyDigest, PartitionId, TableId, table_lock};
+use raftduck_model::kv::{Change, Compare, Expected, Expiry};
+use raftduck_model::{PartitionId, TableId, table_lock};
 use raftduck_query::{Execution, StatementError};
 use tokio::time::{Instant, sleep};
 
@@ -85,8 +86,7 @@ impl Lease<'_> {
         then: Vec<Change>,
         deadline: Instant,
     ) -> Result<bool, AppendError> {
-        let (key, compare) = (KeyDigest(rand::random()), vec![Compare { key: table_lock::key(self.table), expected }]);
-        let transaction = Transaction { request: key, compare, then, ..Transaction::default() };
-        Ok(self.work.control.router.transact(partition, &transaction, deadline).await?.held)
+        let compare = vec![Compare { key: table_lock::key(self.table), expected }];
+        transact_own(self.work.control, partition, compare, then, deadline).await
     }
 }

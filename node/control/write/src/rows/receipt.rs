@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftduck_cluster::control::Control;
-use raftduck_cluster::keys::KeyReader;
+use raftduck_cluster::keys::{KeyReader, transact_own};
 use raftduck_cluster::route::WrittenPart;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_model::hash::key_digest;
-use raftduck_model::kv::{self, Change, Expiry, Transaction};
-use raftduck_model::{KeyDigest, PartitionId, Table, limits};
+use raftduck_model::kv::{self, Change, Expiry};
+use raftduck_model::{PartitionId, Table, limits};
 use raftduck_query::WrittenRows;
 use raftduck_wire::http::Consistency;
 use tokio::time::Instant;
@@ -41,9 +41,8 @@ impl Receipt<'_> {
         let value = serde_json::to_vec(&Vec::from_iter(written.into_values())).ok().map(Bytes::from);
         let expiry = Expiry { key: self.stored_key(), after: limits::KEY_AGE };
         let then = vec![Change { key: self.stored_key(), value }, expiry.change()];
-        let transaction = Transaction { request: KeyDigest(rand::random()), then, ..Transaction::default() };
         let partitions = self.control.view().meta.bucket_count().ok_or(WriteError::NotReady)?;
-        let stored = self.control.router.transact(kv::bucket_of(self.key, partitions), &transaction, self.deadline);
+        let stored = transact_own(self.control, kv::bucket_of(self.key, partitions), Vec::new(), then, self.deadline);
         stored.await.map(drop).map_err(WriteError::Unwritten)
     }
 
