@@ -12,6 +12,8 @@ pub(crate) const ANY_CATALOG: u64 = 0;
 const ENTRY_OVERHEAD: usize = 256;
 /// A value that is asked for less often than this saves next to no time.
 const MAX_IDLE: Duration = Duration::from_secs(2 * 60);
+/// After a pause all values are idle. Evicting them at once would hold up every statement, since it takes the lock.
+const MAX_IDLE_EVICTIONS: usize = 64;
 
 pub(crate) trait MemorySize {
     fn bytes(&self) -> usize;
@@ -83,8 +85,10 @@ impl<V: MemorySize> Cache<V> {
             return;
         }
         let is_idle = |entry: &Entry<V>| entry.used_at.elapsed() > self.max_idle;
+        let min_entries = inner.entries.len().saturating_sub(MAX_IDLE_EVICTIONS);
         while let Some(oldest) = inner.order.values().next().cloned()
-            && (inner.bytes + bytes > self.limit_bytes || inner.entries.get(&oldest).is_some_and(is_idle))
+            && (inner.bytes + bytes > self.limit_bytes
+                || (inner.entries.len() > min_entries && inner.entries.get(&oldest).is_some_and(is_idle)))
         {
             inner.remove(&oldest);
         }
@@ -141,6 +145,19 @@ mod tests {
                 cache.put(&number.to_string(), 1, value(1));
                 assert!(cache.get("repeated", 1).is_some());
             }
+            assert_eq!(cache.inner.lock().entries.len(), kept);
+        }
+    }
+
+    #[test]
+    fn idle_values_are_evicted_in_steps() {
+        let cache = Cache::expiring(1 << 20);
+        for number in 0..2 * MAX_IDLE_EVICTIONS {
+            cache.put(&number.to_string(), 1, value(1));
+        }
+        cache.inner.lock().entries.values_mut().for_each(|entry| entry.used_at -= MAX_IDLE * 4 / 3);
+        for (text, kept) in [("a", MAX_IDLE_EVICTIONS + 1), ("b", 2)] {
+            cache.put(text, 1, value(1));
             assert_eq!(cache.inner.lock().entries.len(), kept);
         }
     }
