@@ -248,6 +248,11 @@ impl Cluster {
         self.urls.first().map(String::as_str).unwrap_or_default()
     }
 
+    /// The variables by which a client program finds the first gateway and logs in.
+    pub fn client_environment(&self) -> [(&str, &str); 2] {
+        [("RAFTDUCK_URL", self.url()), ("RAFTDUCK_TOKEN", launch::TOKEN)]
+    }
+
     pub fn urls(&self) -> &[String] {
         &self.urls
     }

@@ -80,7 +80,7 @@ fn with_backups() -> ClusterConfig {
 /// Runs a command that ends with the folder of the backups.
 async fn run_command(cluster: &Cluster, line: &str, backups: &Path) -> Result<()> {
     let mut command = Command::new(launch::binary()?);
-    command.args(line.split(' ')).arg(backups).envs([("RAFTDUCK_URL", cluster.url()), ("RAFTDUCK_TOKEN", TOKEN)]);
+    command.args(line.split(' ')).arg(backups).envs(cluster.client_environment());
     let output = timeout(2 * TIMEOUT, tokio::task::spawn_blocking(move || command.output())).await???;
     ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())

@@ -57,7 +57,7 @@ struct Shell<'a>(&'a Cluster, &'a Path);
 
 impl Shell<'_> {
     fn run(&self, line: &str, succeeds: bool, says: &str) -> Result<()> {
-        let environment = [("RAFTDUCK_URL", self.0.url()), ("RAFTDUCK_TOKEN", launch::TOKEN)];
+        let environment = self.0.client_environment();
         let output =
             Command::new(launch::binary()?).args(line.split(' ')).envs(environment).current_dir(self.1).output()?;
         let text = String::from_utf8([output.stdout, output.stderr].concat())?;

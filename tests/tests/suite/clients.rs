@@ -36,7 +36,7 @@ async fn every_published_client_writes_and_reads() -> Result<()> {
     for (name, arguments) in CLIENTS {
         let example = arguments.last().context("a client without a file")?;
         let mut client = program(name);
-        let output = client.args(arguments).env("RAFTDUCK_URL", cluster.url()).env("RAFTDUCK_TOKEN", TOKEN).output();
+        let output = client.args(arguments).envs(cluster.client_environment()).output();
         let output = output.with_context(|| format!("starting {name}"))?;
         let printed = String::from_utf8_lossy(&output.stdout);
         ensure!(output.status.success(), "{example}: {printed}{}", String::from_utf8_lossy(&output.stderr));

@@ -199,7 +199,7 @@ fn load_dump(source: &Cluster, target: &Cluster, folder: &Path) -> Result<()> {
     }
     let programs = launch::binary()?.parent().context("the program has no folder")?.to_owned();
     let path = env::join_paths([programs].into_iter().chain(env::split_paths(&env::var("PATH")?)))?;
-    let environment = [("RAFTDUCK_URL", target.url()), ("RAFTDUCK_TOKEN", launch::TOKEN)];
+    let environment = target.client_environment();
     let output = Command::new("sh").arg(folder.join("dump/restore.sh")).env("PATH", path).envs(environment).output()?;
     let views = fs::read_to_string(folder.join("dump/views.sql")).unwrap_or_default();
     ensure!(output.status.success(), "restore.sh: {}\n{views}", String::from_utf8_lossy(&output.stderr));
