@@ -34,6 +34,7 @@ pub(crate) enum BenchCommand {
     /// Health, responses, consistency, writes and elections of any running cluster.
     Raft(On<RaftOptions, ServerOptions>),
     /// Your own tables and queries, compared with one DuckDB with the same rows and as much memory as the workers.
+    /// Before each run, both get a copy of the largest table's first row.
     Compare(On<CompareOptions>),
     /// How much faster queries get with more workers, in CPU time and in wall time with a CPU quota for each process.
     Scale(On<ScaleOptions, ScaleClusters>),
