@@ -57,6 +57,8 @@ const KEY_REUSED: &str = "idempotency_key_reused";
 const DUPLICATE_KEY: &str = "duplicate_key";
 /// Its error code for a request body that did not arrive in time.
 const REQUEST_TIMEOUT: &str = "request_timeout";
+/// Its error code for a table whose name is taken.
+const TABLE_EXISTS: &str = "table_exists";
 /// With more bytes, a partition may forget a load's first keys before its last rows arrive.
 const REPEATABLE_BYTES: u64 = 50_000_000_000;
 
@@ -125,6 +127,7 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
         id: Uuid::new_v4(),
         tally: Mutex::default(),
         transaction: OnceLock::new(),
+        is_new,
         created: AtomicBool::new(false),
         is_slow: AtomicBool::new(false),
         repetition,
@@ -142,6 +145,7 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
         loader.tell_repeated();
         return Ok(());
     }
+    let mut is_repeated = false;
     let sent = async {
         while loader.has_nothing_new()
             && let Some(chunk) = chunks.next().await
@@ -149,12 +153,10 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
             let upload = chunk?;
             if let Some(planned) = new_table.take_if(|_| !upload.chunk.is_empty()) {
                 let sql = table::creation(&loader.client, &planned.await?, options.partition_key.as_deref()).await?;
-                if let Some(key) = &key {
-                    loader.begin(key, Start { create: Some(sql), replaces: options.replace }).await?;
-                } else {
-                    loader.client.ddl(&sql).await?;
+                if !loader.create(sql, key.as_deref(), options.replace).await? {
+                    is_repeated = true;
+                    return Ok(());
                 }
-                loader.created.store(true, Ordering::Relaxed);
             }
             loader.send(upload).await?;
         }
@@ -168,17 +170,16 @@ async fn load(options: IngestOptions, client: Client) -> anyhow::Result<()> {
     };
     match (sent.await, loader.transaction.get()) {
         (sent, None) => sent.map_err(|error| loader.interrupted(error))?,
-        (sent, Some(transaction)) => {
-            if !loader.end(transaction, sent).await? {
-                loader.tell_repeated();
-                return Ok(());
-            }
-        }
+        (sent, Some(transaction)) => is_repeated = !loader.end(transaction, sent).await?,
+    }
+    if is_repeated {
+        loader.tell_repeated();
+        return Ok(());
     }
     loader.report(began);
     if loader.created.load(Ordering::Relaxed) {
         loader.tell_columns().await?;
-    } else if is_new {
+    } else if new_table.is_some() {
         eprint_line!("no table was made: --create takes the columns from rows, and none was loaded");
     }
     loader.tally.lock().check_complete()
@@ -210,6 +211,8 @@ struct Loader {
     tally: Mutex<Tally>,
     /// That of an atomic load.
     transaction: OnceLock<Transaction>,
+    /// Whether the table was missing at the start, so that its types are guessed, by this load or by another.
+    is_new: bool,
     /// Whether this load has created the table.
     created: AtomicBool,
     /// Whether a request body did not arrive in time. Bodies are compressed from then on, which would only take time on
@@ -220,6 +223,22 @@ struct Loader {
 }
 
 impl Loader {
+    /// Creates the table, unless another load has just done that. With a `key`, it also begins the transaction, and
+    /// returns false if the load repeats that other one.
+    async fn create(&self, sql: String, key: Option<&str>, replaces: bool) -> anyhow::Result<bool> {
+        let created = match key {
+            Some(key) => self.begin(key, Start { create: Some(sql), replaces }).await,
+            None => self.client.ddl(&sql).await.map(|_| true).map_err(anyhow::Error::from),
+        };
+        self.created.store(created.is_ok(), Ordering::Relaxed);
+        let code = created.as_ref().err().and_then(|error| error.downcast_ref::<ClientError>()?.code());
+        if code != Some(TABLE_EXISTS) {
+            return created;
+        }
+        let Some(key) = key else { return Ok(true) };
+        self.begin(key, Start { create: None, replaces }).await
+    }
+
     /// Returns false if the load repeats an earlier one.
     async fn begin(&self, key: &str, start: Start) -> anyhow::Result<bool> {
         let table = table::sql_name(&self.client, &self.table).await?;
@@ -257,7 +276,7 @@ impl Loader {
             dialect: file.dialect.clone(),
             ..RowsOptions::default()
         };
-        if file.is_partial && self.created.load(Ordering::Relaxed) {
+        if file.is_partial && self.is_new {
             // The types are guessed from its beginning. The user's own choice comes later, and wins.
             options.dialect.insert(0, ("lossless", true.to_string()));
         }

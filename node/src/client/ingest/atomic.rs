@@ -24,7 +24,7 @@ pub(super) struct Transaction {
 
 /// What comes before the rows.
 pub(super) struct Start {
-    /// The statement that creates the table, unless another load does that first.
+    /// The statement that creates the table. It fails if another load does that first.
     pub create: Option<String>,
     pub replaces: bool,
 }

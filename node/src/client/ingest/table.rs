@@ -21,7 +21,7 @@ pub(super) async fn find(client: &Client, name: &str) -> anyhow::Result<Option<T
     }))
 }
 
-/// The statement that creates the table, unless another load has just done that.
+/// The statement that creates the table. With IF NOT EXISTS, its answer would not tell which load has done that.
 pub(super) async fn creation(client: &Client, table: &Table, key: Option<&str>) -> anyhow::Result<String> {
     ensure!(!table.columns.is_empty(), "no table was made: no row has a column");
     if let Some(key) = key {
@@ -30,7 +30,7 @@ pub(super) async fn creation(client: &Client, table: &Table, key: Option<&str>) 
     let columns: Vec<_> =
         table.columns.iter().map(|column| format!("{} {}", ident::quote(&column.name), column.kind)).collect();
     let by = key.map(|key| format!(" PARTITIONED BY ({})", ident::quote(key))).unwrap_or_default();
-    Ok(format!("CREATE TABLE IF NOT EXISTS {} ({}){by}", sql_name(client, &table.name).await?, columns.join(", ")))
+    Ok(format!("CREATE TABLE {} ({}){by}", sql_name(client, &table.name).await?, columns.join(", ")))
 }
 
 pub(super) async fn sql_name(client: &Client, name: &str) -> anyhow::Result<String> {
