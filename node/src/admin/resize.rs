@@ -40,6 +40,10 @@ pub(crate) async fn run(options: ResizeOptions) -> anyhow::Result<()> {
                 let progress = progress(&client, &meta).await;
                 if progress.is_empty() {
                     print_line!("{}", size(&meta));
+                    // The cluster decides on these splits later, and nothing tells when it has found none.
+                    if matches!(partitions, Some(PartitionTarget::Auto { .. })) {
+                        print_line!("splits that are due follow in the background: `raftduck status` shows them");
+                    }
                     return Ok(());
                 }
                 for line in progress.iter().filter(|line| !shown.contains(*line)) {

@@ -143,7 +143,7 @@ async fn one_worker_becomes_three_and_the_copies_follow() -> Result<()> {
             .await?;
     }
     assert!(format!("{:?}", cluster.resize(&["--replication=3"]).await).contains("there are 1"));
-    cluster.resize(&["--partitions=auto"]).await?;
+    assert!(cluster.resize(&["--partitions=auto"]).await?.contains("follow in the background"));
     (0..2).try_for_each(|_| cluster.add_worker().map(drop))?;
     let has_grown = async || (cluster.status().await.ok()?.partitions.len() == 8).then_some(());
     wait::until("each worker has two partitions or more", 3 * TIMEOUT, has_grown).await?;
