@@ -11,7 +11,6 @@ use raftduck_model::{LogIndex, PartitionId};
 use super::{Applier, no_outcome};
 use crate::apply::decode::Action;
 use crate::apply::journal::Journal;
-use crate::apply::keys::oldest_intent;
 use crate::apply::plan::{self, DecodedEntry, PlacedRows, StateBefore, TransactionPlan};
 use crate::apply::reply::ApplyOutcome;
 use crate::apply::rewrite::OVERTAKEN;
@@ -157,7 +156,9 @@ impl Applier {
         for (id, advance) in plan.advances {
             self.shared.failed_entries.applied(id, advance.last.index);
             let part = self.shared.partitions.get(id);
-            self.stale_rows += part.0.keys.lock().trim(advance.time, || part.with_ledger(id, oldest_intent));
+            let (mut keys, last) = (part.0.keys.lock(), LogIndex(advance.last.index));
+            self.stale_rows += part.with_ledger(id, |ledger| keys.trim_by_ledger(advance.time, last, ledger));
+            drop(keys);
             part.0.applied.send_modify(|applied| {
                 applied.last = Some(advance.last);
                 applied.time = advance.time;

@@ -9,6 +9,7 @@ mod queue;
 use std::cell::LazyCell;
 use std::time::Duration;
 
+use raftduck_model::ledger::TxnId;
 use raftduck_model::{BodyDigest, KeyDigest, LogIndex, LogTime, limits};
 use raftduck_txn::Ledger;
 
@@ -49,6 +50,29 @@ pub(crate) struct RememberedKey {
 pub(crate) struct KeyIndex {
     limit: u64,
     queues: [KeyQueue; 2],
+    floor: IntentFloor,
+}
+
+/// No intent that is open, or begins later, has an index below this one.
+#[derive(Clone, Copy, Debug)]
+struct IntentFloor {
+    index: LogIndex,
+    /// The transaction whose intent began there, if any.
+    txn: Option<TxnId>,
+}
+
+impl IntentFloor {
+    /// Decodes all intents. `ledger` is the state after the entry `applied`.
+    fn read(ledger: Ledger<'_>, applied: LogIndex) -> Self {
+        match ledger.intents().iter().min_by_key(|intent| intent.index) {
+            Some(oldest) => Self { index: oldest.index, txn: Some(oldest.txn) },
+            None => Self { index: LogIndex(applied.0 + 1), txn: None },
+        }
+    }
+
+    fn is_open(self, ledger: Ledger<'_>) -> bool {
+        self.txn.and_then(|txn| ledger.intent(txn)).is_some_and(|intent| intent.index == self.index)
+    }
 }
 
 impl KeyScope {
@@ -68,7 +92,8 @@ pub(crate) fn unknown_intents() -> Option<LogIndex> {
 impl KeyIndex {
     /// An empty index that remembers at most `limit` keys of each scope.
     pub(crate) fn new(limit: usize) -> Self {
-        Self { limit: limit as u64, queues: KeyScope::ALL.map(KeyQueue::new) }
+        let floor = IntentFloor { index: LogIndex(0), txn: None };
+        Self { limit: limit as u64, queues: KeyScope::ALL.map(KeyQueue::new), floor }
     }
 
     pub(crate) fn next_sequence(&self, scope: KeyScope) -> u64 {
@@ -119,6 +144,21 @@ impl KeyIndex {
             gone += forgotten;
         }
         gone
+    }
+
+    /// Frees the same keys as [`Self::trim`] with [`oldest_intent`], after the entry `applied`. It decodes all intents
+    /// only if the last known floor keeps an old key and may have risen: about once a minute under a steady load.
+    pub(crate) fn trim_by_ledger(&mut self, now: LogTime, applied: LogIndex, ledger: Ledger<'_>) -> usize {
+        let (scope, known) = (KeyScope::Transaction, self.floor);
+        let gone = self.trim(now, || Some(known.index));
+        let oldest = self.queues[scope as usize].iter().next();
+        let is_kept = oldest.is_some_and(|(_, key)| !self.is_live(&key, self.next_sequence(scope), now, || None));
+        if !is_kept || known.is_open(ledger) {
+            return gone;
+        }
+        let floor = IntentFloor::read(ledger, applied);
+        self.floor = floor;
+        gone + self.trim(now, || Some(floor.index))
     }
 
     /// The index of the entry that wrote the scope's oldest key in memory. The file needs none of earlier entries.

@@ -1,3 +1,6 @@
+use raftduck_model::PartitionId;
+use raftduck_model::kv::{Changes, KeyValues, KeyView};
+
 use super::*;
 
 fn record(index: u64) -> KeyRecord {
@@ -47,4 +50,19 @@ fn the_keys_of_transactions_displace_none_of_requests() {
     keys.insert(KeyScope::Request, KeyDigest(1), record(1), now);
     (2..10_u64).for_each(|index| keys.insert(KeyScope::Transaction, KeyDigest(index.into()), record(index), now));
     assert_eq!((keys.trim(now, || None), keys.get(KeyDigest(1), now)), (6, Some(record(1))));
+}
+
+#[test]
+fn a_steady_load_has_its_intents_read_once_a_minute_and_its_keys_trimmed_at_once() {
+    let (values, changes) = (KeyValues::default(), Changes::new());
+    let ledger = Ledger { partition: PartitionId(1), keys: KeyView { before: &values, since: &changes } };
+    let (mut keys, mut floors) = (KeyIndex::new(1_000), Vec::new());
+    for second in 1..=200_u64 {
+        let now = LogTime(second * 1_000_000);
+        keys.insert(KeyScope::Transaction, KeyDigest(second.into()), record(second), now);
+        assert_eq!(keys.trim_by_ledger(now, LogIndex(second), ledger), usize::from(second > 61));
+        floors.push(keys.floor.index.0);
+    }
+    floors.dedup();
+    assert_eq!(floors, [0, 63, 125, 187]);
 }
