@@ -1,6 +1,6 @@
 //! How long the idempotency keys of a transaction's writes are kept.
 
-use raftduck_model::KeyDigest;
+use raftduck_model::{KeyDigest, Split};
 
 use super::*;
 
@@ -35,6 +35,26 @@ async fn a_key_lasts_as_long_as_its_transaction() {
     replica.undo(writer(1), None).await;
     assert_eq!(replica.select("SELECT k FROM events ORDER BY k", replica.stamp(), None).await, ["1", "2"]);
     replica.compare_with_one_that_is_behind().await;
+}
+
+#[tokio::test]
+async fn both_halves_of_a_split_keep_the_keys_of_an_open_transaction() {
+    let (mut replica, open) = (Replica::new().await, Some(writer(1)));
+    let split = Split { number: 1, parent: ONE, child: PartitionId(4), bit: 0 };
+    assert!(replica.is_written(open, 2).await);
+    replica.add(command(1, CommandBody::Cut(split))).await;
+    let after_cut = replica.log.len();
+    replica.wait_an_hour().await;
+    assert!(!replica.is_written(open, 2).await);
+    let duplicate = ApplyOutcome::Parts(vec![PartOutcome::Duplicate { index: LogIndex(2), rows: 1 }]);
+    assert_eq!(replica.outcomes.last(), Some(&duplicate));
+
+    // One by one, so that the child trims its keys before the retry.
+    for (index, payload) in (1..).zip(&replica.log).skip(after_cut) {
+        let outcome = apply(&replica.store, 4, index, payload.clone()).await;
+        assert_eq!(outcome, replica.outcomes[index as usize - 1]);
+    }
+    assert_eq!(number(&replica.store, "SELECT count(*) FROM events", &[events()]).await, 1);
 }
 
 #[tokio::test]
