@@ -72,21 +72,20 @@ mod tests {
     /// The library's calls reach the wrapper only if the program exports it.
     #[cfg(wrapped_library)]
     #[test]
-    fn a_reader_sleeps_while_another_thread_has_the_last_task() {
-        use rustix::time::{ClockId, clock_gettime};
+    #[allow(unsafe_code)]
+    fn later_fetches_run_their_tasks_through_the_wrapper() {
+        // SAFETY: `wait_for_task.c` defines it so, and it only reads a counter of this thread.
+        unsafe extern "C" {
+            safe fn raftduck_execute_task_calls() -> u64;
+        }
 
         let connection = Connection::open_in_memory().unwrap();
-        connection.execute_batch("SET threads = 2; SET preserve_insertion_order = false").unwrap();
-        let used = || std::time::Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
-        // The first vector opens the stream, and the next one has a row that takes no processor.
-        let sql = "SELECT CASE WHEN range = 3000 THEN sleep_ms(range // 10) END FROM range(4096)";
-        let mut statement = connection.prepare(sql).unwrap();
-        let batches = statement.stream_arrow([]).unwrap();
-        // Leaves the task to the other thread.
-        std::thread::sleep(std::time::Duration::from_millis(50));
-        let before = used();
-        assert_eq!(batches.map(|batch| batch.unwrap().num_rows()).sum::<usize>(), 4096);
-        assert!((used() - before).as_millis() < 50, "{:?}", used() - before);
+        // With no other thread, the reader has to run a task once it has emptied the buffer.
+        connection.execute_batch("SET threads = 1").unwrap();
+        let mut statement = connection.prepare("FROM range(100000000)").unwrap();
+        let mut batches = statement.stream_arrow([]).unwrap();
+        let before = raftduck_execute_task_calls();
+        assert!(batches.any(|batch| batch.is_ok() && raftduck_execute_task_calls() > before));
     }
 
     #[test]

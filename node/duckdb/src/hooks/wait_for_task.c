@@ -16,6 +16,13 @@ static uint8_t (*execute_task)(void *executor);
 // Returns when a task ends or waits for the reader, and after 20 ms at the latest.
 static void (*wait_for_task)(void *executor);
 
+static _Thread_local uint64_t calls;
+
+// How often this thread has entered the wrapper. Lets a test see that the library's calls arrive.
+uint64_t raftduck_execute_task_calls(void) {
+    return calls;
+}
+
 __attribute__((constructor)) static void find_functions(void) {
     execute_task = dlsym(RTLD_NEXT, EXECUTE_TASK);
     wait_for_task = dlsym(RTLD_NEXT, WAIT_FOR_TASK);
@@ -24,6 +31,7 @@ __attribute__((constructor)) static void find_functions(void) {
 uint8_t execute_task_or_wait(void *executor) __asm__(EXECUTE_TASK);
 
 uint8_t execute_task_or_wait(void *executor) {
+    calls++;
     uint8_t state = execute_task(executor);
     if (state != NO_TASKS_AVAILABLE) {
         return state;
