@@ -51,7 +51,10 @@ impl StoreService {
     }
 
     fn store(&self) -> Result<&Arc<Store>, Status> {
-        self.worker.opened().ok_or_else(|| Status::unavailable("this store still opens, or belongs to no cluster yet"))
+        self.worker.opened().ok_or_else(|| match self.worker.cluster() {
+            Some(_) => Status::unavailable("this store still opens"),
+            None => Status::unavailable("this store belongs to no cluster yet"),
+        })
     }
 
     fn member(&self) -> Result<&Arc<Member>, Status> {

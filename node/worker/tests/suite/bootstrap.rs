@@ -1,11 +1,12 @@
 //! Bootstrapping clusters, and requests that are refused.
 
 use raftduck_model::{ClusterId, PartitionId};
+use raftduck_wire::proto::store::WatchRequest;
 use reqwest::Method;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::support::{Workers, key};
+use crate::support::{Workers, eventually, key};
 
 /// Asks a store to bootstrap a cluster from the stores at these addresses.
 async fn bootstrap(workers: &Workers, through: usize, cluster: ClusterId, stores: &[String]) -> (u16, String) {
@@ -46,4 +47,15 @@ async fn an_empty_store_cannot_bootstrap_an_existing_cluster_again() {
     assert_eq!(status, 204, "{text}");
     cluster.wait_meta(new, |meta| meta.retired.contains(&lost) && meta.is_fully_replicated()).await;
     cluster.wait_rows(new, &table, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_empty_store_says_that_it_belongs_to_no_cluster() {
+    let workers = Workers::start_empty(1);
+    eventually(async || match workers.client(0).watch(WatchRequest::default()).await {
+        Err(status) if status.message() == "this store belongs to no cluster yet" => Ok(()),
+        Err(status) => Err(status.to_string()),
+        Ok(_) => Err("the store answers".to_owned()),
+    })
+    .await;
 }
