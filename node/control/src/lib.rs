@@ -45,7 +45,7 @@ pub use raftduck_write::dml::{CHECKSUM_NOTICE, check_import_option, files_below,
 pub use raftduck_write::row_changes::{RowChanges, Step};
 pub use session::sources::SourceCommands;
 pub use session::{
-    AdvisoryLock, BLOCK_SAVEPOINT, BatchOutcome, LockScope, Refused, Session, TransactionStatus,
+    AdvisoryLock, BLOCK_SAVEPOINT, BatchOutcome, LockScope, Refused, Session, TransactionStatus, is_chain,
     leaves_transaction_open, split_script,
 };
 pub use statement::Description;

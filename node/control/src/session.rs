@@ -54,7 +54,7 @@ mod vacuum;
 pub use batch::BatchOutcome;
 pub use locks::{AdvisoryLock, LockScope};
 pub use logging::Refused;
-pub use script::{leaves_transaction_open, split_script};
+pub use script::{is_chain, leaves_transaction_open, split_script};
 use state::State;
 pub use state::{BLOCK_SAVEPOINT, TransactionStatus};
 
@@ -170,6 +170,9 @@ impl Session {
         self.note_change(statement);
         let logged = self.log(statement.tag(), statement.original()).of_request(&id, &options.meter);
         if let StatementKind::Session(command) = &statement.kind {
+            if let Some(ending) = script::chained_ending(statement) {
+                return Box::pin(self.chain(ending, options, logged)).await;
+            }
             return results::logged(self.run_command(command, &options).await, logged);
         }
         let asked = async {

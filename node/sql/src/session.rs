@@ -21,6 +21,7 @@ pub enum SessionStatement {
     DiscardAll,
     /// Shows one setting, or all.
     Show(Option<String>),
+    /// Also COMMIT AND CHAIN and ROLLBACK AND CHAIN: see [`Modes::after`].
     Begin(Modes),
     SetTransaction(Modes),
     /// SET SESSION CHARACTERISTICS AS TRANSACTION.
@@ -57,6 +58,23 @@ pub struct Modes {
     pub is_read_only: Option<bool>,
     /// As the setting `transaction_isolation` spells it.
     pub isolation: Option<&'static str>,
+    /// For AND CHAIN, which begins a transaction with the modes of the one that it ends in this way.
+    pub after: Option<Ending>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Ending {
+    Commit,
+    Rollback,
+}
+
+impl From<Ending> for SessionStatement {
+    fn from(ending: Ending) -> Self {
+        match ending {
+            Ending::Commit => Self::Commit,
+            Ending::Rollback => Self::Rollback,
+        }
+    }
 }
 
 /// The statements of a script with their offsets, without semicolons and without empty ones.
@@ -83,10 +101,7 @@ impl SessionStatement {
             },
             "DISCARD" => |parser| parser.expect_word("ALL").map(|()| Self::DiscardAll),
             "BEGIN" | "START" => |parser| parser.skip_noise().modes().map(Self::Begin),
-            "COMMIT" | "END" => |parser| {
-                parser.skip_noise().take_phrase("AND NO CHAIN");
-                Ok(Self::Commit)
-            },
+            "COMMIT" | "END" => |parser| Ok(parser.skip_noise().ending(Ending::Commit)),
             "ROLLBACK" | "ABORT" => |parser| parser.rollback(),
             "KILL" => |parser| {
                 parser.expect_word("TRANSACTION").and_then(|()| parser.transaction_id()).map(Self::KillTransaction)
@@ -134,7 +149,7 @@ impl SessionStatement {
             Self::Lock(_) => "LOCK TABLE",
             Self::Ignored { tag, .. } | Self::Source { tag, .. } => tag,
             Self::Vacuum => "VACUUM",
-            Self::Begin(_) => "BEGIN",
+            Self::Begin(modes) => modes.after.map_or("BEGIN", |ending| Self::from(ending).tag()),
             Self::Commit => "COMMIT",
             Self::Rollback | Self::RollbackTo(_) => "ROLLBACK",
             Self::Savepoint(_) => "SAVEPOINT",
@@ -182,8 +197,15 @@ impl Parser<'_> {
         if self.skip_noise().take("TO") {
             return self.savepoint().map(SessionStatement::RollbackTo);
         }
+        Ok(self.ending(Ending::Rollback))
+    }
+
+    fn ending(&mut self, ending: Ending) -> SessionStatement {
+        if self.take_phrase("AND CHAIN") {
+            return SessionStatement::Begin(Modes { after: Some(ending), ..Modes::default() });
+        }
         self.take_phrase("AND NO CHAIN");
-        Ok(SessionStatement::Rollback)
+        ending.into()
     }
 
     fn lock(&mut self) -> Result<SessionStatement, HeadError> {
@@ -324,19 +346,23 @@ mod tests {
     #[test]
     fn the_spellings_of_both_dialects_are_read() {
         let set = |name: &str, value: &str| Set { name: name.into(), value: Some(value.into()), is_local: false };
-        let strict = Modes { is_read_only: Some(true), isolation: Some("repeatable read") };
+        let strict = Modes { is_read_only: Some(true), isolation: Some("repeatable read"), after: None };
+        let chain = |ending| Begin(Modes { after: Some(ending), ..Modes::default() });
         for (sql, expected) in [
             ("SET SESSION TIME ZONE 'Asia/Tokyo';", Some(set("timezone", "Asia/Tokyo"))),
             ("set search_path to \"a,b\", main", Some(set("search_path", "\"a,b\", main"))),
             ("USE raftduck.sales", Some(set("schema", "raftduck.sales"))),
             ("START TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY", Some(Begin(strict))),
             ("ROLLBACK WORK TO SAVEPOINT \"_pg3_1\"", Some(RollbackTo("_pg3_1".into()))),
+            ("COMMIT AND CHAIN", Some(chain(Ending::Commit))),
+            ("abort work and chain", Some(chain(Ending::Rollback))),
+            ("END AND NO CHAIN", Some(Commit)),
             ("SHOW ALL TABLES", None),
             ("SELECT 1", None),
         ] {
             assert_eq!(SessionStatement::parse(sql), Ok(expected), "{sql}");
         }
-        for sql in ["SET a =", "COMMIT AND CHAIN", "BEGIN; DROP TABLE t", "SET GLOBAL a = 1"] {
+        for sql in ["SET a =", "ROLLBACK TO s AND CHAIN", "BEGIN; DROP TABLE t", "SET GLOBAL a = 1"] {
             assert!(SessionStatement::parse(sql).is_err(), "{sql}");
         }
     }

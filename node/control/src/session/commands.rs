@@ -5,18 +5,19 @@ use std::sync::atomic::Ordering;
 use arrow::array::RecordBatch;
 use futures::future::BoxFuture;
 use raftduck_cluster::catalog::confirm_rights;
+use raftduck_cluster::query_log::Logged;
 use raftduck_model::limits;
 use raftduck_query::{Options, StatementOutcome};
 use raftduck_request::answer::{Answer, Coverage, record_batch, string_array};
 use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
 use raftduck_request::settings::{self, Settings};
-use raftduck_sql::session::{Modes, SessionStatement};
+use raftduck_sql::session::{Ending, Modes, SessionStatement};
 use raftduck_wire::http::DdlAnswer;
 use tokio::time::Instant;
 
 use super::commit::transaction_row;
-use super::{Session, TransactionStatus};
+use super::{Session, TransactionStatus, results};
 
 impl Session {
     pub fn setting(&self, name: &str) -> Option<String> {
@@ -76,6 +77,33 @@ impl Session {
     /// Rolls the transaction back, and names what stays.
     pub(super) fn abandon(&self) -> Option<String> {
         self.0.state.lock().end(false).effects_after(0)
+    }
+
+    /// Ends the transaction, and begins one with the same modes. If the end is an error, none begins.
+    pub(super) async fn chain(
+        &self,
+        ending: Ending,
+        options: Options,
+        logged: Logged,
+    ) -> Result<StatementOutcome, Problem> {
+        let (command, settings) = (SessionStatement::from(ending), self.0.state.lock().settings());
+        if self.transaction_status() == TransactionStatus::Idle {
+            let detail = format!("{} AND CHAIN needs a transaction", command.tag());
+            return results::logged(Err(Problem::new(Code::BadStatement, detail).with_sqlstate("25P01")), logged);
+        }
+        let outcome = results::logged(self.run_command(&command, &options).await, logged)?;
+        // It does nothing once the next transaction is open.
+        self.settle_changes().await;
+        {
+            let mut state = self.0.state.lock();
+            state.begin().is_explicit = true;
+            state.set("transaction_isolation", Some(settings.isolation()), true)?;
+            state.set("transaction_read_only", Some(if settings.is_read_only() { "on" } else { "off" }), true)?;
+        }
+        // The commit may have written rows under the statement's own key.
+        let key = options.key.as_ref().map(|key| format!("{key}-chain"));
+        self.take_key(&Options { key, ..options }).await?;
+        Ok(outcome)
     }
 
     pub(super) async fn run_command(

@@ -172,7 +172,8 @@ impl Connection {
         } else {
             self.client.writing(work).await
         };
-        if in_transaction && self.status() == TransactionStatus::Idle {
+        let has_chained = executed.is_ok() && raftduck_control::is_chain(&query.statement);
+        if has_chained || in_transaction && self.status() == TransactionStatus::Idle {
             self.portals.retain(|portal| portal.is_held);
         }
         portal.state = match (executed.map_err(|error| error.shifted(prepared.offset))?, destination) {
