@@ -28,7 +28,7 @@ impl Session {
         reply
     }
 
-    /// Begins an entry for each statement that the call stores. Its runs get entries of their own.
+    /// Begins an entry for each statement that the call stores, or the schedule that it deletes. Runs get their own.
     fn log_statements(&self, call: &Call) -> Vec<Logged> {
         let log = |kind, job: &NewJob| {
             let parsed = serde_json::from_str::<StatementJob>(job.payload.get());
@@ -37,6 +37,8 @@ impl Session {
         match call {
             Call::Add { jobs, .. } => jobs.iter().map(|job| log("ENQUEUE", job)).collect(),
             Call::Schedule(_, schedule) => vec![log("SCHEDULE", &schedule.job)],
+            // As a DROP, it is audited at every level.
+            Call::Unschedule(name) => vec![self.log("DROP SCHEDULE", name)],
             _ => Vec::new(),
         }
     }

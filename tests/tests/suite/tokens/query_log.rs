@@ -61,6 +61,13 @@ async fn a_job_gets_what_its_author_would() -> Result<()> {
     let expected = json!([["admin", "admin"], ["admin", "bob"], ["bob", "bob"], ["schedule", "bob"], ["zone", "9"]]);
     assert_eq!(seen.await?, expected);
 
+    bob.unschedule(STATEMENTS, "copy").await?;
+    let dropped = "SELECT token, sql, outcome FROM raftduck.query_log WHERE kind = 'DROP SCHEDULE'";
+    wait::until("the deletion is logged", TIMEOUT, async || {
+        (run(&admin, dropped).await.ok()? == json!([["bob", "copy", "ok"]])).then_some(())
+    })
+    .await?;
+
     let entries = "SELECT token, protocol, kind, outcome, row_count FROM raftduck.query_log WHERE sql LIKE 'SET%'";
     let expected = json!([["bob", "http", "ENQUEUE", "ok", null], ["bob", "job", "INSERT", "ok", 1]]);
     wait::until("the job is logged", TIMEOUT, async || {
