@@ -24,7 +24,7 @@ use tokio::task::spawn_blocking;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::reader::{Reader, within};
-use super::{failed, folders_above, format_named, listing, locate, refuse_backups};
+use super::{failed, folders_above, format_named, listing, locate, refuse_backup_files, refuse_backups};
 use crate::computed::Evaluator;
 use crate::dml::load::Sink;
 use crate::dml::spool::PIECE_BYTES;
@@ -115,6 +115,7 @@ impl<'a> Import<'a> {
         // A backup has the rows that policies hide, the audit log, and the verifiers of passwords.
         let has_rights = !self.work.control.view().meta.access.is_empty();
         if has_rights && !self.work.asked.call.bearer.has_all_of(Role::Admin) {
+            refuse_backup_files(&self.location, &paths).await?;
             refuse_backups(&self.location, paths.iter().flat_map(|path| folders_above(path)).collect()).await?;
         }
         for path in paths {
