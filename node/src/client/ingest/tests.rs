@@ -139,6 +139,7 @@ fn loader(server: &str, loaded: u64, created: bool) -> Loader {
         notes: Arc::default(),
         id: Uuid::nil(),
         tally: Mutex::new(tally),
+        is_new: created,
         created: AtomicBool::new(created),
         is_slow: AtomicBool::new(false),
         repetition: Repetition::of(&[], None).1,
