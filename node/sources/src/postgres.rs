@@ -61,6 +61,7 @@ pub(crate) async fn check(
     let catalog = Catalog { publication: publication.clone(), options: definition.options.clone() };
     let tables = catalog.tables(&mut server).await?;
     warnings.extend(tables.is_empty().then(|| format!("publication {:?} has no tables yet", publication.name)));
+    warnings.extend(catalog.unused_text_columns(&Vec::from_iter(&tables)).into_iter().map(|(_, warning)| warning));
     for table in tables {
         let name = QualifiedName::new(definition.target.concat().as_str(), table.local_name());
         if own.table_named(&name).is_some() {

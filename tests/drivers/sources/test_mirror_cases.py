@@ -489,6 +489,11 @@ def test_rounding_is_announced_and_can_be_avoided(app):
     app.expect("SELECT dose FROM app.t ORDER BY id", [("2",), ("0.000000000000000123",)])
 
 
+def test_a_text_column_that_is_not_published_is_announced(app):
+    notices = app.start("CREATE TABLE t (id int PRIMARY KEY, dose int)", options="text_column = 't.does'")
+    app.check_warning(notices, "t", "t.does", "no published column")
+
+
 def test_a_generated_column_is_announced_until_it_is_published(app):
     notices = app.start(f"{PLAIN}; ALTER TABLE t ADD twice int GENERATED ALWAYS AS (2 * n) STORED")
     app.check_warning(notices, "t", "twice")

@@ -102,6 +102,16 @@ impl Catalog {
         }
     }
 
+    /// The values of `text_column` that no column of these tables has, each with its warning.
+    pub(super) fn unused_text_columns(&self, tables: &[&PublishedTable]) -> Vec<(String, String)> {
+        let columns = tables.iter().flat_map(|table| &table.columns);
+        let used = Vec::from_iter(columns.filter_map(|column| column.text_option.as_deref()));
+        let all = self.options.all("text_column");
+        all.filter(|named| !used.iter().any(|it| it.eq_ignore_ascii_case(named)))
+            .map(|named| (named.to_owned(), format!("text_column = {} names no published column", literal(named))))
+            .collect()
+    }
+
     async fn read(&self, server: &mut Server, wanted: &str) -> Result<Vec<PublishedTable>> {
         let schemas = match server.version {
             SCHEMAS_VERSION.. => "pg_publication_namespace",

@@ -313,6 +313,7 @@ impl Mirror {
         let retired = self.retired.len();
         self.retired.retain(|target| copy_of(&target.name).is_some());
         self.is_changed |= self.retired.len() < retired;
+        let unused = self.catalog.unused_text_columns(&Vec::from_iter(self.targets.values().map(|it| &it.upstream)));
         for target in self.targets.values_mut().filter(|it| !self.in_repair.contains(&it.upstream.oid)) {
             let table = copy_of(&target.name).filter(|_| target.has_copy());
             let is_same = |applier: &Applier| table == Some(&*applier.sink.table);
@@ -324,6 +325,9 @@ impl Mirror {
             }
             self.is_changed = true;
             target.attach(table);
+            let prefix = format!("{}.", target.upstream.local_name().to_ascii_lowercase());
+            let of_table = unused.iter().filter(|(named, _)| named.to_ascii_lowercase().starts_with(&prefix));
+            target.status.warnings.extend(of_table.map(|(_, warning)| warning.clone()));
             let expiring = table.filter(|table| table.retention().is_some());
             let histories =
                 own.materialized_views().filter(|view| expiring.is_some_and(|it| view.keeps_history_of(it)));
