@@ -262,8 +262,13 @@ fn convert(array: &ArrayRef, column: &Column) -> Result<ArrayRef, (Vec<usize>, S
         let is_bad = |start, count| converted(&array.slice(start, count), &column.kind).is_err();
         let refused = failing_rows(array.len(), is_bad);
         let value = array_value_to_string(array, refused.first().copied().unwrap_or(0)).unwrap_or_default();
-        let why =
-            if is_bytes(array.data_type()) && column.kind == ColumnType::Varchar { ": it is not UTF-8" } else { "" };
+        let why = match column.kind {
+            ColumnType::Varchar if is_bytes(array.data_type()) => ": it is not UTF-8",
+            ColumnType::Map(..) if *array.data_type() == arrow::datatypes::DataType::Utf8 => {
+                r#": write a JSON object, {"key": value}"#
+            }
+            _ => "",
+        };
         (refused, format!("{} is not {}{why}", Cell::Number(&value).excerpt(), column.kind))
     })
 }

@@ -30,6 +30,12 @@ fn refused(kind: &str, array: impl Array + 'static) -> IngestError {
 }
 
 #[test]
+fn a_text_that_is_no_map_is_refused_with_the_format() {
+    let error = refused("MAP(VARCHAR, INTEGER)", StringArray::from(vec!["{a=1}"])).to_string();
+    assert!(error.contains("write a JSON object"), "{error}");
+}
+
+#[test]
 fn every_encoding_of_a_value_is_that_value() {
     let categories: DictionaryArray<Int8Type> = ["on", "off", "on"].into_iter().map(Some).chain([None]).collect();
     assert_eq!(values("VARCHAR", categories), ["on", "off", "on", "NULL"]);
