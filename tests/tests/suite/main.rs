@@ -5,6 +5,7 @@ mod alter;
 mod archive;
 mod backups;
 mod bad_input;
+mod bench;
 mod buckets;
 mod catalog;
 mod changes;
