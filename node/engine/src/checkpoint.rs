@@ -11,7 +11,6 @@ use duckdb::Connection;
 use raftduck_duckdb::Fault;
 
 use crate::apply::journal::Journal;
-use crate::store::merges::fitting_merges;
 use crate::store::shared::Shared;
 use crate::system_tables::values::ValueLayout;
 use crate::write_buffer::Scope;
@@ -71,9 +70,8 @@ fn is_refused(fault: &Fault) -> bool {
 fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
     let begun = Instant::now();
     let longest = shared.options.longest_query;
-    let group_rows = shared.attachment.max_group_rows();
-    let fitting = fitting_merges(shared.options.memory_bytes, group_rows, shared.schemas.widest());
-    let (mut held_lock, merges) = (None, shared.merges.next_step(group_rows, shared.options.threads, fitting));
+    let (mut held_lock, merges) =
+        (None, shared.merges.next_step(shared.attachment.max_group_rows(), shared.options.threads));
     connection.execute_batch(&format!("SET GLOBAL max_vacuum_tasks = {}", merges.tasks))?;
     loop {
         shared.check_halted()?;

@@ -21,27 +21,18 @@ pub(crate) struct MergeStep {
     pub is_last: bool,
 }
 
-/// How many merges at once fit a quarter of the memory, at least two. Each holds a row group uncompressed, with up to
-/// `widest` columns.
-pub(crate) fn fitting_merges(memory_bytes: u64, group_rows: u64, widest: usize) -> u64 {
-    let group_bytes = group_rows * widest.max(1) as u64 * size_of::<u64>() as u64;
-    (memory_bytes / 4 / group_bytes).max(2)
-}
-
 impl MergeBacklog {
     pub(crate) fn add(&self, rows: u64) {
         self.0.fetch_add(rows, Relaxed);
     }
 
     /// Each task saves at least one row group, and each thread runs one. Only the checkpoint thread may call this.
-    pub(crate) fn next_step(&self, group_rows: u64, threads: usize, fitting: u64) -> MergeStep {
-        // DuckDB can only limit the tasks of a whole checkpoint, not those that run at once.
-        let most = if threads as u64 > fitting { fitting.min(MAX_TASKS) } else { MAX_TASKS };
+    pub(crate) fn next_step(&self, group_rows: u64, threads: usize) -> MergeStep {
         let rows = self.0.load(Relaxed);
-        let tasks = (rows / group_rows / MIN_SHARE).max(threads as u64).clamp(1, most);
+        let tasks = (rows / group_rows / MIN_SHARE).max(threads as u64).clamp(1, MAX_TASKS);
         self.0.fetch_sub(rows.min(tasks * group_rows), Relaxed);
         let is_last = rows <= tasks * group_rows;
-        MergeStep { tasks: if is_last { most } else { tasks }, is_last }
+        MergeStep { tasks: if is_last { MAX_TASKS } else { tasks }, is_last }
     }
 }
 
@@ -53,17 +44,8 @@ mod tests {
     fn a_large_deletion_takes_short_steps_and_the_last_finds_what_is_left() {
         let backlog = MergeBacklog::default();
         backlog.add(7_000);
-        let tasks = [(); 5].map(|()| backlog.next_step(1_000, 2, 2).tasks);
+        let tasks = [(); 5].map(|()| backlog.next_step(1_000, 2).tasks);
         assert_eq!(tasks, [2, 2, 2, MAX_TASKS, MAX_TASKS]);
-    }
-
-    #[test]
-    fn many_threads_merge_no_more_than_fits_the_memory() {
-        assert_eq!([8, 512, 100_000].map(|widest| fitting_merges(4 << 30, 32_768, widest)), [512, 8, 2]);
-        let backlog = MergeBacklog::default();
-        backlog.add(84_000);
-        let steps = [512, 8, 8, 8].map(|fitting| backlog.next_step(1_000, 64, fitting));
-        assert_eq!(steps.map(|step| (step.tasks, step.is_last)), [(64, false), (8, false), (8, false), (8, true)]);
     }
 
     #[test]
@@ -71,7 +53,7 @@ mod tests {
         let backlog = MergeBacklog::default();
         for _ in 0..1_000 {
             backlog.add(10_000);
-            assert!(!backlog.next_step(1_000, 1, 2).is_last);
+            assert!(!backlog.next_step(1_000, 1).is_last);
         }
         assert!(backlog.0.load(Relaxed) <= MIN_SHARE * 10_000);
     }
