@@ -183,14 +183,10 @@ impl Upload<'_> {
                 )
                 .await;
             }
-            let planned = (control.actor.is_some() && matches!(write.target, Target::New { .. })).then(Mutex::default);
             let read = |mut splitter: Splitter| {
                 // A retry completes the request.
                 splitter.is_repeatable |= within.is_some();
-                match &planned {
-                    Some(planned) => self.parse_once(control, splitter, &notes, planned).boxed(),
-                    None => self.parse_and_split(control, splitter, &notes).boxed(),
-                }
+                self.parse_and_split(control, splitter, &notes).boxed()
             };
             let statements = &session.gateway().statements;
             Ok(path.write_rows(control, statements, write, on_conflict.into(), &read).await?.0)
@@ -268,29 +264,6 @@ impl Upload<'_> {
         Ok(work.check_rows(table, rows, &[RowTest::Check(Privileges::INSERT)]).await?)
     }
 
-    /// A user's rows for a new table are asked for again once it exists, since it may be another user's. Unless
-    /// policies apply, only the privileges are checked then.
-    async fn parse_once(
-        &self,
-        control: &Control,
-        splitter: Splitter,
-        notes: &Mutex<Vec<String>>,
-        planned: &Mutex<Option<ParsedRows>>,
-    ) -> Result<Vec<Chunk>, Problem> {
-        let (table, earlier) = (splitter.table.clone(), planned.lock().take());
-        let Some(earlier) = earlier else {
-            let chunks = self.parse_and_split(control, splitter, notes).await?;
-            *planned.lock() = Some(ParsedRows { table, chunks: chunks.clone() });
-            return Ok(chunks);
-        };
-        let exists = control.view().meta.table_named(&table.qualified_name()).is_some();
-        if exists && earlier.fit(&table) && self.permit(control, &table, OnConflict::Fail)?.is_none() {
-            return Ok(earlier.chunks);
-        }
-        drop(earlier);
-        self.parse_and_split(control, splitter, notes).await
-    }
-
     /// Parses the body by a table's columns, and splits its rows.
     async fn parse_and_split(
         &self,
@@ -347,21 +320,6 @@ impl Upload<'_> {
             Ok((splitter.split(&rows)?, noted))
         };
         finish(gateway.run_blocking(reservation.caller(), deadline, read).await?)
-    }
-}
-
-/// Rows that were parsed by the definition of a table before its creation.
-struct ParsedRows {
-    table: Arc<Table>,
-    chunks: Vec<Chunk>,
-}
-
-impl ParsedRows {
-    fn fit(&self, table: &Table) -> bool {
-        table.columns == self.table.columns
-            && table.distribution == self.table.distribution
-            && table.primary_key.is_empty()
-            && !table.has_expressions()
     }
 }
 
@@ -436,15 +394,6 @@ mod tests {
         assert_eq!(encode().err().map(|problem| problem.code()), Some(Code::Busy));
         drop(waiting);
         assert!(encode().is_ok());
-    }
-
-    #[test]
-    fn parsed_rows_fit_only_a_table_that_is_as_planned() {
-        let table = |name| testkit::table(vec![testkit::column(name, raftduck_model::ColumnType::Varchar)]);
-        let parsed = ParsedRows { table: Arc::new(table("k")), chunks: Vec::new() };
-        assert!(parsed.fit(&table("k")));
-        assert!(!parsed.fit(&table("other")));
-        assert!(!parsed.fit(&Table { distribution: None::<usize>.into(), ..table("k") }));
     }
 
     #[tokio::test]
