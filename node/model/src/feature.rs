@@ -76,8 +76,8 @@ pub enum Feature {
     StreamedSnapshots,
     /// [`crate::meta::TableDates`].
     TableDates,
-    /// An uncommitted default and the drop of its sequence wait for each other.
-    SequenceLocks,
+    /// An uncommitted default or policy, and a change of what it uses, wait for each other.
+    DependencyLocks,
     /// Domains, the precisions and user's types of columns, and the original texts of views.
     DeclaredTypes,
     /// [`crate::Table::lineage`].
@@ -125,7 +125,7 @@ impl Feature {
             | Self::Resize
             | Self::StreamedSnapshots => 9,
             Self::TableDates
-            | Self::SequenceLocks
+            | Self::DependencyLocks
             | Self::DeclaredTypes
             | Self::Lineage
             | Self::ReleaseTables

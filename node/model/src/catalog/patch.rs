@@ -39,6 +39,8 @@ pub(crate) enum Lock {
     /// The schema is created or dropped.
     Schema(SchemaName),
     Acl(Securable),
+    /// A new policy reads it, so its name and columns have to stay.
+    InPolicy(Securable),
     Role(String),
     /// Rights name the role, which so has to stay.
     RoleInUse(String),
@@ -61,7 +63,8 @@ impl Lock {
             (Self::Default(sql), Self::SequenceGone(call)) | (Self::SequenceGone(call), Self::Default(sql)) => {
                 sql.contains(call)
             }
-            (Self::RoleInUse(_) | Self::Default(_), _) => false,
+            (Self::InPolicy(used), Self::Acl(changed)) | (Self::Acl(changed), Self::InPolicy(used)) => used == changed,
+            (Self::RoleInUse(_) | Self::Default(_) | Self::InPolicy(_), _) => false,
             _ => self == other,
         }
     }
@@ -164,6 +167,12 @@ impl Patch {
         let joined = self.roles.iter().flat_map(|(_, role)| role).flat_map(|role| role.member_of.keys());
         let used = BTreeSet::from_iter(self.acls.iter().flat_map(|(_, acl)| acl).flat_map(Acl::roles).chain(joined));
         let mut locks = Vec::from_iter(changed.map(Lock::Acl).chain(used.into_iter().cloned().map(Lock::RoleInUse)));
+        for (on, acl) in &self.acls {
+            let old = committed.access.acl(on);
+            let policies = acl.iter().flat_map(|acl| &acl.policies);
+            let new = policies.filter(|(name, policy)| old.policies.get(*name) != Some(*policy));
+            locks.extend(new.flat_map(|(_, policy)| &policy.uses).map(|(used, _)| Lock::InPolicy(used.clone())));
+        }
         for (name, role) in &self.roles {
             locks.push(Lock::Role(name.clone()));
             locks.extend(role.is_none().then(|| Lock::RoleGone(name.clone())));

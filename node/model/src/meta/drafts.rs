@@ -208,12 +208,14 @@ impl Meta {
     }
 
     fn check_unlocked(&self, patch: &Patch, own: Option<TxnId>) -> Result<(), MetaError> {
-        let mut wanted = patch.locks(&self.catalog);
-        if !self.has(Feature::SequenceLocks) {
-            wanted.retain(|lock| !matches!(lock, Lock::Default(_) | Lock::SequenceGone(_)));
-        }
+        let counts = |lock: &Lock| {
+            self.has(Feature::DependencyLocks)
+                || !matches!(lock, Lock::Default(_) | Lock::SequenceGone(_) | Lock::InPolicy(_))
+        };
+        let wanted = Vec::from_iter(patch.locks(&self.catalog).into_iter().filter(counts));
         let is_in_way = |draft: &&Draft| {
-            Some(draft.txn) != own && draft.locks(&self.catalog).any(|held| wanted.iter().any(|it| it.excludes(&held)))
+            let mut held = draft.locks(&self.catalog).filter(counts);
+            Some(draft.txn) != own && held.any(|held| wanted.iter().any(|it| it.excludes(&held)))
         };
         self.drafts.iter().find(is_in_way).map_or(Ok(()), |draft| Err(MetaError::Locked { holder: draft.txn }))
     }

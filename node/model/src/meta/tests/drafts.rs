@@ -2,6 +2,7 @@ use proptest::test_runner::RngSeed;
 
 use super::catalog::{batch, drop_until, schema, table};
 use super::*;
+use crate::access::{AccessOp, Policy, Securable};
 use crate::catalog::{ObjectKind, QualifiedName, TableChange};
 use crate::ledger::TxnId;
 use crate::table::{ColumnChange, Conversion};
@@ -48,6 +49,30 @@ fn a_draft_locks_its_objects_names_and_schemas_until_it_ends() {
     act(&mut meta, 2, DraftAction::End { is_committed: true }).unwrap();
     assert_eq!(Vec::from_iter(shape(&meta).into_keys()), ["other", "t"]);
     assert!(meta.is_purged(TableId(2)) && meta.drafts.is_empty());
+}
+
+#[test]
+fn a_new_policy_and_a_change_of_the_table_that_it_reads_wait_for_each_other() {
+    let mut meta = Meta { level: crate::Feature::DependencyLocks.level(), ..cluster() };
+    batch(&mut meta, vec![table("main", "t"), table("main", "guarded"), table("main", "other")]).unwrap();
+    let relation = |name| Securable::relation(&QualifiedName::main(name));
+    let policy = |on| {
+        let names = std::collections::BTreeSet::from(["a".to_owned()]);
+        let policy = Policy { bare_names: names.clone(), uses: vec![(relation("t"), names)], ..Policy::default() };
+        vec![AccessOp::SetPolicy { on: relation(on), name: "p".into(), exists: false, policy: Some(policy) }.into()]
+    };
+    let rename =
+        vec![alter(TableChange::AlterColumn { column: "a".into(), change: ColumnChange::Rename { to: "b".into() } })];
+    for (first, second) in [(rename.clone(), policy("guarded")), (policy("guarded"), rename)] {
+        let mut meta = meta.clone();
+        change(&mut meta, 1, first).unwrap();
+        assert_eq!(batch(&mut meta, second.clone()), Err(MetaError::Locked { holder: txn(1) }));
+        act(&mut meta, 1, DraftAction::End { is_committed: true }).unwrap();
+        let error = batch(&mut meta, second).unwrap_err().to_string();
+        assert!(error.contains("names column \"a\""), "{error}");
+    }
+    change(&mut meta, 1, policy("guarded")).unwrap();
+    change(&mut meta, 2, policy("other")).unwrap();
 }
 
 fn operation(kind: u8, column: &str, other: &str) -> CatalogOp {
