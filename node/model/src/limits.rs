@@ -6,6 +6,8 @@ use std::time::Duration;
 /// The data of one log entry, and so the rows in one proposal. Larger entries increase the latency and not the
 /// throughput, according to Ongaro's thesis §10.2 and our measurements.
 pub const ENTRY_BYTES: usize = 1 << 20;
+/// Flow control lets writes up to this size pass a load. Larger ones may wait for seconds.
+pub const SMALL_WRITE_BYTES: usize = 64 << 10;
 /// The number of rows that one log entry removes. Every store has to find all of them while it applies the entry.
 pub const REWRITTEN_ROWS: usize = 1 << 18;
 /// A log entry that removes rows: the ids of these rows, and the new rows.

@@ -7,6 +7,10 @@ use crate::limits::REWRITTEN_ROWS;
 
 /// Stands where runs have their number, if spans follow instead. From [`crate::Feature::EntrySpans`] on.
 const SPANS_FORM: u32 = u32::MAX;
+/// Deleting takes about as long as writing so many bytes: for each run, for each row in it, and for each row in a span.
+const RUN_BYTES: usize = 224;
+const LISTED_ROW_BYTES: usize = 32;
+const SPANNED_ROW_BYTES: usize = 4;
 
 /// A sorted set of rows of one table in one partition. It has either runs or spans.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -86,6 +90,16 @@ impl RowIds {
 
     pub fn rows(&self) -> usize {
         self.runs.iter().map(|run| run.rows()).chain(self.spans.iter().map(|span| span.rows as usize)).sum()
+    }
+
+    /// The written bytes that are as much work as deleting these rows.
+    pub fn work_bytes(&self) -> usize {
+        match self.rows() {
+            rows if self.spans.is_empty() => self.runs.len() * RUN_BYTES + rows * LISTED_ROW_BYTES,
+            rows if rows <= REWRITTEN_ROWS => rows * SPANNED_ROW_BYTES,
+            // Longer spans are only hidden.
+            _ => 0,
+        }
     }
 
     /// Appends the encoded rows. Each run has three numbers: its entry, relative to that of the previous run; its first

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftduck_model::limits::REWRITTEN_ROWS;
 use raftduck_model::{GroupId, LogIndex, RowIds, StoreId, TableId};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
@@ -22,12 +21,6 @@ use crate::Indexes;
 
 pub(crate) use self::replicas::LedGroup;
 pub(crate) use self::window::Permit;
-
-/// Deleting takes about as long as writing so many bytes: for each run of consecutive rows, for each row in it, and for
-/// each row in a span of entries.
-const RUN_BYTES: usize = 224;
-const LISTED_ROW_BYTES: usize = 32;
-const SPANNED_ROW_BYTES: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct FlowControl {
@@ -40,7 +33,7 @@ pub(crate) struct FlowControl {
 impl FlowControl {
     /// Waits until rows of this size may be written to the table, and others deleted. The caller has to set a timeout.
     pub(crate) async fn acquire(&self, table: TableId, bytes: usize, gone: Option<&RowIds>) -> Option<Permit> {
-        match self.window.acquire(table, bytes + gone.map_or(0, deletion_bytes)) {
+        match self.window.acquire(table, bytes + gone.map_or(0, RowIds::work_bytes)) {
             Ok(permit) => Some(permit),
             Err(granted) => {
                 self.wake.notify_one();
@@ -96,20 +89,11 @@ impl FlowControl {
     }
 }
 
-/// The written bytes that are as much work as this deletion.
-fn deletion_bytes(gone: &RowIds) -> usize {
-    match gone.rows() {
-        rows if gone.spans().is_empty() => gone.runs().len() * RUN_BYTES + rows * LISTED_ROW_BYTES,
-        rows if rows <= REWRITTEN_ROWS => rows * SPANNED_ROW_BYTES,
-        // Longer spans are only hidden.
-        _ => 0,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
     use raftduck_model::EntrySpan;
+    use raftduck_model::limits::REWRITTEN_ROWS;
 
     use super::*;
 

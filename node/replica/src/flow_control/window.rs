@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftduck_model::TableId;
+use raftduck_model::limits::SMALL_WRITE_BYTES;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-
-use crate::space::SMALL_BYTES;
 
 /// The window has room for what the replicas apply in this time...
 const TARGET_DELAY: Duration = Duration::from_millis(400);
@@ -50,10 +49,10 @@ pub(crate) struct Permit {
 impl Window {
     /// A permit, or the place in the queue that will get one.
     pub(super) fn acquire(&self, table: TableId, bytes: usize) -> Result<Permit, oneshot::Receiver<Permit>> {
-        let flow = Flow { table, is_small: bytes <= SMALL_BYTES };
+        let flow = Flow { table, is_small: bytes <= SMALL_WRITE_BYTES };
         let mut state = self.0.lock();
         let has_turn = state.queues.is_empty() && state.used < state.size();
-        if has_turn || state.share(flow) + bytes <= SMALL_BYTES {
+        if has_turn || state.share(flow) + bytes <= SMALL_WRITE_BYTES {
             return Ok(self.take(&mut state, flow, bytes));
         }
         let (sender, granted) = oneshot::channel();
@@ -155,7 +154,7 @@ mod tests {
         let window = Window::default();
         let large = window.acquire(TableId(1), 100 * MIB).ok().unwrap();
         let mut next = window.acquire(TableId(1), MIB).err().unwrap();
-        let small = [1, 2].map(|table| window.acquire(TableId(table), SMALL_BYTES).ok());
+        let small = [1, 2].map(|table| window.acquire(TableId(table), SMALL_WRITE_BYTES).ok());
         assert!(small.iter().all(Option::is_some) && window.has_waiters());
         assert!(window.acquire(TableId(1), 1).is_err(), "many small writes are a load too");
         drop(large);

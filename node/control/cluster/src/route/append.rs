@@ -9,6 +9,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use raftduck_model::kv::Transaction;
+use raftduck_model::limits::SMALL_WRITE_BYTES;
 use raftduck_model::{OnConflict, PartitionId, StoreId, Table};
 use raftduck_rows::{arrow_schema, batch, primary_key};
 use raftduck_wire::proto::store::RowsPart;
@@ -32,10 +33,9 @@ mod divide;
 const FIRST_ATTEMPT: Duration = Duration::from_secs(2);
 /// The time that each MiB adds to an attempt's timeout: encoding, loopback or gigabit network, two disks.
 const ATTEMPT_PER_MIB: Duration = Duration::from_millis(150);
-/// The time that calls of more than [`BULK_BYTES`] get in addition, for their wait in a store's flow control. An attempt
-/// that ends there loses its place in the queue.
+/// The time that calls of more work than [`SMALL_WRITE_BYTES`] get in addition, for their wait in a store's flow control. An
+/// attempt that ends there loses its place in the queue.
 const BULK_WAIT: Duration = Duration::from_secs(8);
-const BULK_BYTES: usize = 64 << 10;
 /// If less time than this is left, a store that was busy is not asked again. An answer that came too late would make
 /// the outcome unknown for rows that are certainly not written.
 const LAST_ATTEMPT: Duration = Duration::from_millis(200);
@@ -372,7 +372,10 @@ impl Router {
         let sent: Vec<&PendingPart> = members.iter().filter_map(|track| tracks.get(*track)).collect();
         let attempts = sent.iter().map(|track| track.attempts).max().unwrap_or(1);
         let bytes: usize = sent.iter().map(|track| track.part.bytes()).sum();
-        let times = CallTimes { deadline: times.deadline.min(Instant::now() + attempt_time(attempts, bytes)), ..times };
+        let deleted: usize = sent.iter().filter_map(|track| track.part.gone_rows()).map(|ids| ids.work_bytes()).sum();
+        let queued = if bytes + deleted > SMALL_WRITE_BYTES { BULK_WAIT } else { Duration::ZERO };
+        let deadline = times.deadline.min(Instant::now() + queued + attempt_time(attempts, bytes));
+        let times = CallTimes { deadline, ..times };
         // A part that is sent again may have broken the stream that it was in.
         let may_share = attempts == 1;
         let parts =
@@ -551,8 +554,7 @@ fn part_result(track: PendingPart) -> PartResult {
 /// An attempt's timeout. It grows with each attempt, since a slow cluster would otherwise exceed it every time.
 fn attempt_time(attempts: u32, bytes: usize) -> Duration {
     let base = FIRST_ATTEMPT + ATTEMPT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
-    let queued = if bytes > BULK_BYTES { BULK_WAIT } else { Duration::ZERO };
-    queued + base * 2_u32.saturating_pow(attempts.saturating_sub(1).min(3))
+    base * 2_u32.saturating_pow(attempts.saturating_sub(1).min(3))
 }
 
 /// The pause before another attempt, which is longer by as much again for each MiB that has to be sent.

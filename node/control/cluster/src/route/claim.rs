@@ -27,8 +27,7 @@ impl Part {
         }
         let mut hashes = BTreeSet::new();
         if !self.gone.is_empty() {
-            let gone =
-                RowIds::decode(&mut Reader::new(self.gone.clone())).ok().filter(|ids| ids.rows() <= SMALL_ROWS)?;
+            let gone = self.gone_rows().filter(|ids| ids.rows() <= SMALL_ROWS)?;
             hashes.extend(gone.iter().map(|(entry, place)| entry ^ u64::from(place).reverse_bits()));
         }
         if self.has_primary_keys(table) {
@@ -36,6 +35,11 @@ impl Part {
             hashes.extend(PrimaryKeys::of(&rows, table).ok()?.iter().map(|key| body_digest(key).0));
         }
         Some(hashes)
+    }
+
+    /// None if it deletes none.
+    pub(super) fn gone_rows(&self) -> Option<RowIds> {
+        if self.gone.is_empty() { None } else { RowIds::decode(&mut Reader::new(self.gone.clone())).ok() }
     }
 
     pub(crate) fn has_primary_keys(&self, table: &Table) -> bool {
