@@ -83,7 +83,8 @@ pub(crate) fn decode<'a>(text: &'a str, ty: &Type, zone: &TimeZone) -> Result<Va
         },
     };
     value.ok_or_else(|| {
-        Error::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("\"{text:.60}\" is not a value of type {ty}"))
+        let format = if types::element(ty).is_some() { ": write an array as {a,b}" } else { "" };
+        Error::new(sqlstate::INVALID_TEXT_REPRESENTATION, format!("\"{text:.60}\" is not a value of type {ty}{format}"))
     })
 }
 
