@@ -19,6 +19,7 @@ use raftduck_request::meter::Meter;
 use raftduck_request::notice::{Notice, Notices};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::ParsedStatement;
+use raftduck_sql::session::SessionStatement;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -170,8 +171,8 @@ impl Session {
         self.note_change(statement);
         let logged = self.log(statement.tag(), statement.original()).of_request(&id, &options.meter);
         if let StatementKind::Session(command) = &statement.kind {
-            if let Some(ending) = script::chained_ending(statement) {
-                return Box::pin(self.chain(ending, options, logged)).await;
+            if let SessionStatement::Chain(ending) = command {
+                return Box::pin(self.chain(*ending, options, logged)).await;
             }
             return results::logged(self.run_command(command, &options).await, logged);
         }

@@ -21,8 +21,9 @@ pub enum SessionStatement {
     DiscardAll,
     /// Shows one setting, or all.
     Show(Option<String>),
-    /// Also COMMIT AND CHAIN and ROLLBACK AND CHAIN: see [`Modes::after`].
     Begin(Modes),
+    /// COMMIT AND CHAIN or ROLLBACK AND CHAIN, which begin a transaction with the modes of the one that they end.
+    Chain(Ending),
     SetTransaction(Modes),
     /// SET SESSION CHARACTERISTICS AS TRANSACTION.
     SetDefaultModes(Modes),
@@ -58,8 +59,6 @@ pub struct Modes {
     pub is_read_only: Option<bool>,
     /// As the setting `transaction_isolation` spells it.
     pub isolation: Option<&'static str>,
-    /// For AND CHAIN, which begins a transaction with the modes of the one that it ends in this way.
-    pub after: Option<Ending>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -149,7 +148,8 @@ impl SessionStatement {
             Self::Lock(_) => "LOCK TABLE",
             Self::Ignored { tag, .. } | Self::Source { tag, .. } => tag,
             Self::Vacuum => "VACUUM",
-            Self::Begin(modes) => modes.after.map_or("BEGIN", |ending| Self::from(ending).tag()),
+            Self::Begin(_) => "BEGIN",
+            Self::Chain(ending) => Self::from(*ending).tag(),
             Self::Commit => "COMMIT",
             Self::Rollback | Self::RollbackTo(_) => "ROLLBACK",
             Self::Savepoint(_) => "SAVEPOINT",
@@ -202,7 +202,7 @@ impl Parser<'_> {
 
     fn ending(&mut self, ending: Ending) -> SessionStatement {
         if self.take_phrase("AND CHAIN") {
-            return SessionStatement::Begin(Modes { after: Some(ending), ..Modes::default() });
+            return SessionStatement::Chain(ending);
         }
         self.take_phrase("AND NO CHAIN");
         ending.into()
@@ -346,16 +346,15 @@ mod tests {
     #[test]
     fn the_spellings_of_both_dialects_are_read() {
         let set = |name: &str, value: &str| Set { name: name.into(), value: Some(value.into()), is_local: false };
-        let strict = Modes { is_read_only: Some(true), isolation: Some("repeatable read"), after: None };
-        let chain = |ending| Begin(Modes { after: Some(ending), ..Modes::default() });
+        let strict = Modes { is_read_only: Some(true), isolation: Some("repeatable read") };
         for (sql, expected) in [
             ("SET SESSION TIME ZONE 'Asia/Tokyo';", Some(set("timezone", "Asia/Tokyo"))),
             ("set search_path to \"a,b\", main", Some(set("search_path", "\"a,b\", main"))),
             ("USE raftduck.sales", Some(set("schema", "raftduck.sales"))),
             ("START TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY", Some(Begin(strict))),
             ("ROLLBACK WORK TO SAVEPOINT \"_pg3_1\"", Some(RollbackTo("_pg3_1".into()))),
-            ("COMMIT AND CHAIN", Some(chain(Ending::Commit))),
-            ("abort work and chain", Some(chain(Ending::Rollback))),
+            ("COMMIT AND CHAIN", Some(Chain(Ending::Commit))),
+            ("abort work and chain", Some(Chain(Ending::Rollback))),
             ("END AND NO CHAIN", Some(Commit)),
             ("SHOW ALL TABLES", None),
             ("SELECT 1", None),

@@ -212,7 +212,14 @@ impl Session {
             Savepoint(name) => state.savepoint(name)?,
             Release(name) => state.release(name)?,
             RollbackTo(name) => state.roll_back_to(name)?,
-            Commit | Show(_) | ShowTransaction(_) | KillTransaction(_) | Lock(_) | Vacuum | Source { .. } => {}
+            Commit
+            | Chain(_)
+            | Show(_)
+            | ShowTransaction(_)
+            | KillTransaction(_)
+            | Lock(_)
+            | Vacuum
+            | Source { .. } => {}
             Ignored { tag, reason } => self.0.notices.add(format!("{tag} has no effect: {reason}")),
         }
         Ok(())

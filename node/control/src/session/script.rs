@@ -9,7 +9,7 @@ use raftduck_model::limits::STATEMENT_BYTES;
 use raftduck_query::{Options, Params, Statement, StatementError, StatementKind, StatementOutcome};
 use raftduck_request::caller::Bearer;
 use raftduck_request::problem::{Code, Problem};
-use raftduck_sql::session::{self, Ending, SessionStatement};
+use raftduck_sql::session::{self, SessionStatement};
 use raftduck_sql::token::scan;
 use raftduck_sql::{BindError, HeadError};
 use sha2::{Digest, Sha256};
@@ -159,17 +159,13 @@ pub fn leaves_transaction_open(script: &[Statement]) -> bool {
 
 /// Whether it is COMMIT AND CHAIN or ROLLBACK AND CHAIN, after which the open transaction is another one.
 pub fn is_chain(statement: &Statement) -> bool {
-    chained_ending(statement).is_some()
-}
-
-pub(super) fn chained_ending(statement: &Statement) -> Option<Ending> {
-    if let StatementKind::Session(SessionStatement::Begin(modes)) = &statement.kind { modes.after } else { None }
+    matches!(statement.kind, StatementKind::Session(SessionStatement::Chain(_)))
 }
 
 /// The index of a BEGIN or AND CHAIN whose transaction is open after these statements.
 fn open_transaction(script: &[Statement]) -> Option<usize> {
     script.iter().enumerate().fold(None, |open, (index, statement)| match statement.kind {
-        _ if is_chain(statement) => open.and(Some(index)),
+        StatementKind::Session(SessionStatement::Chain(_)) => open.and(Some(index)),
         StatementKind::Session(SessionStatement::Begin(_)) => open.or(Some(index)),
         StatementKind::Session(SessionStatement::Commit | SessionStatement::Rollback) => None,
         _ => open,

@@ -1,6 +1,6 @@
 //! The settings that outlast a request. A server keeps none, so they are sent again before each statement.
 
-use raftduck_sql::session::{SessionStatement, split_script};
+use raftduck_sql::session::{Ending, SessionStatement, split_script};
 
 /// Whether the script has only statements that change settings.
 pub(super) fn are_all(script: &str) -> bool {
@@ -33,11 +33,12 @@ pub(super) fn lasting(script: &str) -> String {
                 marks.truncate(position.map_or(0, |position| position + 1));
                 kept.truncate(marks.last().map_or(kept.len(), |(_, count)| *count));
             }
-            Rollback => {
-                kept.truncate(marks.first().map_or(kept.len(), |(_, count)| *count));
-                marks.clear();
+            Commit | Rollback | Chain(_) => {
+                if matches!(statement, Rollback | Chain(Ending::Rollback)) {
+                    kept.truncate(marks.first().map_or(kept.len(), |(_, count)| *count));
+                }
+                marks = Vec::from_iter(matches!(statement, Chain(_)).then_some((None, kept.len())));
             }
-            Commit => marks.clear(),
             Set { .. }
             | SetTransaction(_)
             | Show(_)
@@ -63,6 +64,7 @@ mod tests {
             ("USE a; FROM t; RESET ALL", "USE a;RESET ALL;"),
             ("BEGIN; USE a; SET LOCAL TimeZone = 'CET'; COMMIT; BEGIN; USE b; ROLLBACK", "USE a;"),
             ("BEGIN; USE a; SAVEPOINT s; USE b; ROLLBACK TO s; USE c; COMMIT", "USE a;USE c;"),
+            ("BEGIN; USE a; COMMIT AND CHAIN; USE b; ROLLBACK AND CHAIN; USE c; ROLLBACK", "USE a;"),
             ("BEGIN; SAVEPOINT s; USE a; SAVEPOINT s; RELEASE s; ROLLBACK TO s; COMMIT", ""),
         ] {
             assert_eq!(lasting(script).replace('\n', ""), expected, "{script}");
