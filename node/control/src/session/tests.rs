@@ -163,29 +163,8 @@ async fn a_failed_transaction_accepts_only_a_rollback_which_restores_its_setting
     }
 }
 
-#[tokio::test]
-async fn a_chained_transaction_has_the_modes_of_the_one_before() {
-    use TransactionStatus::{Failed, Idle, Open};
-    let (cluster, session) = session("write").await;
-    for (sql, expected, status, isolation, rows) in [
-        ("COMMIT AND CHAIN", Err("25P01"), Idle, "read committed", 0),
-        ("ROLLBACK AND CHAIN", Err("25P01"), Idle, "read committed", 0),
-        ("BEGIN", Ok(()), Open, "read committed", 0),
-        (INSERT, Ok(()), Open, "read committed", 0),
-        ("ROLLBACK AND CHAIN", Ok(()), Open, "read committed", 0),
-        (INSERT, Ok(()), Open, "read committed", 0),
-        ("COMMIT AND CHAIN", Ok(()), Open, "read committed", 1),
-        ("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY", Ok(()), Open, "repeatable read", 1),
-        ("COMMIT AND CHAIN", Ok(()), Open, "repeatable read", 1),
-        (INSERT, Err("25006"), Failed, "repeatable read", 1),
-        ("COMMIT AND CHAIN", Ok(()), Open, "repeatable read", 1),
-        (INSERT, Err("25006"), Failed, "repeatable read", 1),
-        ("ROLLBACK AND NO CHAIN", Ok(()), Idle, "read committed", 1),
-    ] {
-        assert_eq!((run(&session, sql).await, session.transaction_status()), (expected, status), "{sql}");
-        assert_eq!(session.setting("transaction_isolation").unwrap(), isolation, "{sql}");
-        assert_eq!(cluster.truth.lock().rows(), rows, "{sql}");
-    }
+#[test]
+fn a_chain_leaves_a_transaction_open() {
     let script = ["BEGIN", "COMMIT AND CHAIN", "COMMIT"].map(|sql| Statement::parse(sql).unwrap());
     assert!(leaves_transaction_open(&script[..2]) && !leaves_transaction_open(&script));
 }

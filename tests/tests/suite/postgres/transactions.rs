@@ -137,3 +137,25 @@ async fn a_large_write_that_fails_at_its_end_leaves_nothing() -> Result<()> {
     assert_eq!(lines(&client, "SELECT count(*) FROM t").await?, ["0"]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chained_transaction_has_the_modes_of_the_one_before() -> Result<()> {
+    let cluster = Cluster::start_with(ClusterConfig { workers: 1, ..ClusterConfig::default() }).await?;
+    let (client, other) = (connect(&cluster).await?, connect(&cluster).await?);
+    client.batch_execute("CREATE TABLE t (k INTEGER)").await?;
+    for (sql, expected, committed) in [
+        ("COMMIT AND CHAIN", "25P01", ""),
+        ("ROLLBACK AND CHAIN", "25P01", ""),
+        ("BEGIN; INSERT INTO t VALUES (1); ROLLBACK AND CHAIN; INSERT INTO t VALUES (2)", "", ""),
+        ("DECLARE c CURSOR FOR SELECT 1; COMMIT AND CHAIN", "", "2"),
+        ("FETCH c", "34000", "2"),
+        ("ROLLBACK AND CHAIN; SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY; COMMIT AND CHAIN", "", "2"),
+        ("INSERT INTO t VALUES (3)", "25006", "2"),
+        ("COMMIT AND CHAIN; SHOW transaction_isolation", "repeatable read", "2"),
+        ("ROLLBACK AND NO CHAIN; SHOW transaction_isolation", "read committed", "2"),
+    ] {
+        assert_eq!(outcome(&client, sql).await, expected, "{sql}");
+        assert_eq!(outcome(&other, "SELECT k FROM t").await, committed, "{sql}");
+    }
+    Ok(())
+}
