@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use raftduck_cluster::source_status::Board;
 use raftduck_control::{Code, Problem, Role, Session, SourceCommands};
+use raftduck_model::Feature;
 use raftduck_model::access::{Privileges, Securable};
 use raftduck_model::catalog::QualifiedName;
 use raftduck_model::ident::quote;
@@ -12,14 +13,16 @@ use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use crate::client::Client;
-use crate::definition::{Definition, Upstream};
+use crate::definition::{Definition, Options, Upstream};
 use crate::error::Error;
 use crate::state::{self, State, TaskRow};
 use crate::syntax::{self, Action, Command};
-use crate::{Sources, files, kafka, postgres};
+use crate::{Sources, dropped, files, kafka, postgres};
 
 /// For all that a statement asks of an upstream.
 const UPSTREAM_TIME: Duration = Duration::from_secs(40);
+/// For a check that only gives warnings.
+const WARNING_TIME: Duration = Duration::from_secs(5);
 /// How long a statement waits until `raftduck.sources` shows its effect.
 const STATUS_WAIT: Duration = Duration::from_secs(5);
 const STATUS_POLL: Duration = Duration::from_millis(50);
@@ -37,6 +40,14 @@ impl SourceCommands for Sources {
             // The statement has taken effect, whether or not that shows in time.
             let _ = timeout(STATUS_WAIT, until_published(&client, &name)).await;
             Ok(warnings)
+        })
+    }
+
+    fn warnings_of_drop<'a>(&'a self, session: &'a Session, tables: &'a [QualifiedName]) -> BoxFuture<'a, Vec<String>> {
+        Box::pin(async move {
+            // The tables are gone, so the statement must not fail.
+            let found = timeout(WARNING_TIME, dropped::warnings(session, tables)).await;
+            found.ok().and_then(Result::ok).unwrap_or_default()
         })
     }
 }
@@ -62,12 +73,27 @@ impl Sources {
             Action::Set(names, options) => {
                 let TaskRow { id, definition, .. } = &mut source;
                 definition.options.0.retain(|(name, _)| !names.contains(name));
-                definition.options.0.extend(options.0);
+                definition.options.0.extend(options.0.iter().cloned());
                 definition.check_options()?;
-                return state::update(client, "definition = $2", &[id, &json!(definition)]).await.map(|()| Vec::new());
+                check_level(session, &options)?;
+                state::update(client, "definition = $2", &[id, &json!(definition)]).await?;
+                return Ok(self.warnings_of_set(&definition.upstream, options).await);
             }
         };
         state::update(client, assignments, &[&source.id]).await.map(|()| Vec::new())
+    }
+
+    /// Options can be set while the upstream is away.
+    async fn warnings_of_set(&self, upstream: &Upstream, options: Options) -> Vec<String> {
+        let Upstream::Postgres(publication) = upstream else { return Vec::new() };
+        if options.all("text_column").next().is_none() {
+            return Vec::new();
+        }
+        let checked =
+            timeout(WARNING_TIME, postgres::check_text_columns(&self.connections, publication, options)).await;
+        checked
+            .unwrap_or_else(|late| Err(late.into()))
+            .unwrap_or_else(|error| vec![format!("text_column is set, but its name was not checked: {error}")])
     }
 
     async fn create(
@@ -78,6 +104,7 @@ impl Sources {
         mut definition: Definition,
     ) -> Result<Vec<String>, Problem> {
         definition.check_options()?;
+        check_level(session, &definition.options)?;
         if !matches!(definition.upstream, Upstream::Postgres(_)) {
             let QualifiedName { schema, name } = session.table(&definition.target).await?.qualified_name();
             if !schema.is_permanent() {
@@ -146,6 +173,17 @@ async fn verify(client: &Client, source: &TaskRow, repairs: bool) -> Result<(), 
     };
     let text = format!("source {:?} cannot be verified, since it {obstacle}", source.source);
     Err(Problem::new(Code::BadStatement, text).with_sqlstate("55000"))
+}
+
+/// A gateway of an earlier release would stop the source at an option that it does not know.
+fn check_level(session: &Session, options: &Options) -> Result<(), Problem> {
+    // Any feature of level 10 shows that none is left.
+    let is_known = session.gateway().control.view().meta.has(Feature::Relaxations);
+    if is_known || options.all("ignore_unknown").next().is_none() {
+        return Ok(());
+    }
+    Err(Problem::new(Code::NotSupported, "ignore_unknown is not supported during an upgrade")
+        .hint("`raftduck finalise` ends the upgrade once every store runs this release"))
 }
 
 /// A source writes with all rights, so only admins define one.

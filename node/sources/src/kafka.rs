@@ -13,6 +13,7 @@ mod placeholder;
 mod protobuf;
 mod registry;
 mod scram;
+mod unknown;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

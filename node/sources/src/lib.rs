@@ -8,6 +8,7 @@ mod client;
 mod commands;
 mod connection;
 mod definition;
+mod dropped;
 mod error;
 pub mod feed;
 mod files;

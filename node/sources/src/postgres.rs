@@ -35,11 +35,12 @@ use self::mirror::Mirror;
 use self::slot::Position;
 pub(crate) use self::slot::{drop_all as drop_slots, prefix as slot_prefix};
 use self::stream::Stream;
+use self::target::Target;
 pub(crate) use self::verifications::request as request_verification;
 use self::wire::Server;
 use crate::client::Client;
 use crate::connection::Connections;
-use crate::definition::{Definition, Publication};
+use crate::definition::{Definition, Options, Publication};
 use crate::error::{Error, Result};
 use crate::state;
 use crate::task::Task;
@@ -70,6 +71,28 @@ pub(crate) async fn check(
         warnings.extend(table.warnings(&name.name, Column::local_type));
     }
     Ok(warnings)
+}
+
+/// Returns a warning for each `text_column` of these options that names no published column.
+pub(crate) async fn check_text_columns(
+    connections: &Connections,
+    publication: &Publication,
+    options: Options,
+) -> Result<Vec<String>> {
+    let mut server = Server::primary(connections.get(&publication.connection, "postgres")?).await?;
+    let catalog = Catalog { publication: publication.clone(), options };
+    let tables = catalog.tables(&mut server).await?;
+    Ok(catalog.unused_text_columns(&Vec::from_iter(&tables)).into_iter().map(|(_, warning)| warning).collect())
+}
+
+/// The copies of a source's published tables.
+pub(crate) async fn copies(client: &Client, source: &str, schema: &str) -> Result<Vec<QualifiedName>> {
+    let mut names = Vec::new();
+    for (name, json) in mirror::read_saved(client, source).await? {
+        let target = Target::from_json(name, &json)?;
+        names.extend(target.is_published().then(|| QualifiedName::new(schema, target.name)));
+    }
+    Ok(names)
 }
 
 pub(crate) async fn run(task: &mut Task, connections: &Connections, publication: &Publication) -> Result<Infallible> {

@@ -44,6 +44,23 @@ def test_each_file_once_and_whole(cluster, tmp_path):
     cluster.expect("SELECT list(n ORDER BY n) FROM t", [([1, 2, 3, 4, 5],)])
 
 
+def test_dropping_a_target_warns_of_its_source(cluster, tmp_path):
+    (tmp_path / "in").mkdir()
+    cluster.sql("CREATE SCHEMA a; CREATE TABLE a.t (n int); CREATE TABLE t (n int)")
+    cluster.sql("CREATE SOURCE s FROM FILES 'disk/in/' INTO a.t")
+    warnings = []
+    with cluster.connect() as connection:
+        connection.add_notice_handler(lambda notice: warnings.append(notice.message_primary))
+        for statement, count in [
+            ("DROP TABLE t", 0),
+            ("BEGIN; DROP TABLE a.t; ROLLBACK", 1),
+            ("DROP SCHEMA a CASCADE", 1),
+        ]:
+            warnings.clear()
+            connection.execute(statement)
+            assert sum('source "s" fills table "a.t"' in text for text in warnings) == count, warnings
+
+
 def test_replaced_and_empty_files_and_lake_tables(cluster, tmp_path):
     times = itertools.count(1)
 

@@ -134,6 +134,16 @@ def test_bad_records_and_gaps(cluster):
     cluster.expect_failure("mixed", "created again")
 
 
+def test_unknown_fields_can_be_ignored(cluster):
+    follow(cluster, "wide", "n int, s STRUCT(a int)", "", "WITH (rename 'm=n')", partitions=1)
+    produce("wide", [{"m": 1, "new": 0, "s": {"a": 2, "b": 0}}, {"N": 3, "newer": [0]}])
+    cluster.expect_failure("wide", "new")
+    with pytest.raises(psycopg.Error, match="neither true nor false"):
+        cluster.sql("ALTER SOURCE wide SET (ignore_unknown = 'maybe')")
+    cluster.sql("ALTER SOURCE wide SET (ignore_unknown = true); ALTER SOURCE wide RESUME")
+    cluster.expect("SELECT n, s['a'] FROM wide ORDER BY n", [(1, 2), (3, None)])
+
+
 def test_logins_and_hosts(cluster):
     follow(cluster, "guarded", "n int", partitions=1)
     produce("guarded", [{"n": 1}])

@@ -494,6 +494,26 @@ def test_a_text_column_that_is_not_published_is_announced(app):
     app.check_warning(notices, "t", "t.does", "no published column")
 
 
+def test_a_text_column_that_is_set_later_is_checked(app):
+    app.start(PLAIN)
+    app.here.notices.clear()
+    app.alter("SET (text_column = 'typo.n')")
+    app.alter("SET (text_column = 'T.n')")
+    assert app.here.notices == ["text_column = 'typo.n' names no published column"]
+
+
+def test_dropping_a_copy_warns_of_its_source(app):
+    app.start(PLAIN)
+    app.sql("CREATE TABLE app.mine (n int)")
+    app.here.notices.clear()
+    app.sql("DROP TABLE app.mine")
+    assert app.here.notices == []
+    app.sql("DROP TABLE app.t")
+    (warning,) = app.here.notices
+    assert warning.startswith(f'source "{app.name}" fills table "{app.name}.t", and copies it again')
+    app.expect("SELECT count(*) FROM app.t", [(100,)])
+
+
 def test_a_generated_column_is_announced_until_it_is_published(app):
     notices = app.start(f"{PLAIN}; ALTER TABLE t ADD twice int GENERATED ALWAYS AS (2 * n) STORED")
     app.check_warning(notices, "t", "twice")

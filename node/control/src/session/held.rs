@@ -156,7 +156,12 @@ impl Session {
     ) -> Result<StatementOutcome, Problem> {
         let (control, statements) = (&self.waiting(Some(asked)), &self.gateway().statements);
         let run = || async {
+            let before = matches!(statement.tag(), "DROP TABLE" | "DROP SCHEMA").then(|| control.view().meta.clone());
             let outcome = statement::run(control, statements, asked).await?;
+            if let Some(before) = before {
+                let now = control.view().meta.clone();
+                Box::pin(self.warn_of_dropped_targets(before, now)).await;
+            }
             self.drop_at_commit(asked).await.map(|()| outcome)
         };
         let Some(is_replay) = self.in_transaction(|open| open.is_replay) else { return run().await };

@@ -9,13 +9,15 @@ use futures::{FutureExt, stream};
 use raftduck_cluster::route::split::slices;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_formats::{Body, MemoryReserver};
+use raftduck_model::catalog::{ObjectKind, QualifiedName};
 use raftduck_model::ident::quote;
+use raftduck_model::meta::Meta;
 use raftduck_model::{Feature, Table, limits};
 use raftduck_query::gather::next_rows;
 use raftduck_query::prepare::spliced::SplicedSql;
 use raftduck_query::ship::local::{LocalQuery, encode_local, local_table};
 use raftduck_query::{Execution, Params, Statement, StatementError};
-use raftduck_request::caller::Role;
+use raftduck_request::caller::{Caller, Role};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_write::row_changes::RowChanges;
 
@@ -30,9 +32,27 @@ const PIECE_BYTES: usize = 1 << 20;
 pub trait SourceCommands: Send + Sync {
     /// Checks the session's rights. Returns warnings.
     fn run<'a>(&'a self, session: &'a Session, sql: &'a str) -> BoxFuture<'a, Result<Vec<String>, Problem>>;
+
+    /// The warnings for a session that has dropped these tables, if sources fill them.
+    fn warnings_of_drop<'a>(&'a self, session: &'a Session, tables: &'a [QualifiedName]) -> BoxFuture<'a, Vec<String>>;
 }
 
 impl Session {
+    /// Warns of each source that has lost a table between these catalogs.
+    pub(super) async fn warn_of_dropped_targets(&self, before: Arc<Meta>, now: Arc<Meta>) {
+        let Some(commands) = self.gateway().source_commands.get() else { return };
+        let path = self.search_path();
+        let gone = before.tables.values().filter(|it| it.schema.is_permanent() && !now.tables.contains_key(&it.id));
+        let mut names = Vec::from_iter(gone.map(|table| table.qualified_name()));
+        names.retain(|name| now.table_named(name).is_none() && before.lists(&path, ObjectKind::Table, name));
+        if names.is_empty() || matches!(self.0.bearer.caller, Caller::Sources) {
+            return;
+        }
+        for warning in commands.warnings_of_drop(self, &names).await {
+            self.0.notices.warn(warning);
+        }
+    }
+
     pub(super) async fn run_source_command(&self, tag: &str, sql: &str) -> Result<(), Problem> {
         self.require(Role::Admin)?;
         self.control().view().meta.require(Feature::Transactions).map_err(StatementError::from)?;

@@ -15,6 +15,7 @@ use super::pgoutput::{Lsn, Relation, RowChange};
 use super::target::Target;
 use super::wire::Server;
 use super::{drift, schema, slot};
+use crate::client::Client;
 use crate::definition::Publication;
 use crate::error::Result;
 use crate::sink::BATCH_BYTES;
@@ -46,11 +47,15 @@ pub(super) struct Mirror {
     pub may_be_outdated: bool,
 }
 
+/// A source's rows of `raftduck_sources.tables`, by the names of the copies.
+pub(super) async fn read_saved(client: &Client, source: &str) -> Result<BTreeMap<String, Value>> {
+    let sql = "SELECT json_array(name, upstream) FROM raftduck_sources.tables WHERE source = $1";
+    Ok(BTreeMap::from_iter(client.query::<(String, Value)>(sql, &[&source]).await?))
+}
+
 impl Mirror {
     pub(super) async fn load(task: &Task, server: Server, publication: &Publication) -> Result<Self> {
-        let sql = "SELECT json_array(name, upstream) FROM raftduck_sources.tables WHERE source = $1";
-        let saved =
-            BTreeMap::<String, Value>::from_iter(task.client.query::<(String, Value)>(sql, &[&task.row.source]).await?);
+        let saved = read_saved(&task.client, &task.row.source).await?;
         let all = saved.iter().map(|(name, json)| Target::from_json(name.clone(), json)).collect::<Result<Vec<_>>>()?;
         let (targets, retired): (Vec<_>, _) = all.into_iter().partition(Target::is_published);
         Ok(Self {
