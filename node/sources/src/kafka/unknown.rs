@@ -22,7 +22,7 @@ fn pruned(value: &RawValue, kind: &ColumnType) -> Option<Box<RawValue>> {
             });
             to_raw_value(&object).ok()
         }
-        ColumnType::List(item) if value.get().contains('{') => {
+        ColumnType::List(item) | ColumnType::Array(item, _) if value.get().contains('{') => {
             let mut items: Vec<Box<RawValue>> = serde_json::from_str(value.get()).ok()?;
             items.iter_mut().for_each(|value| prune(value, item));
             to_raw_value(&items).ok()
