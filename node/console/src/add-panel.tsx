@@ -2,9 +2,10 @@
 
 import { useState } from "preact/hooks";
 import { asProblem, type Problem } from "./api.ts";
-import { newDashboard, newId, type Panel, usualSize, withPanel } from "./dashboard-format.ts";
+import { newDashboard, type Panel, usualSize, withPanel } from "./dashboard-format.ts";
 import { formatLink } from "./dashboard-link.ts";
 import { fetchDashboard, fetchDashboards, saveDashboard } from "./dashboards-api.ts";
+import { newId } from "./id.ts";
 import { TitleField, ViewChoice } from "./panel-editor.tsx";
 import { ProblemBox } from "./problem.tsx";
 import { queryRange } from "./tabs.ts";

@@ -40,8 +40,6 @@ export interface Dashboard {
   panels: Panel[];
 }
 
-export const newId = () => Array.from(crypto.getRandomValues(new Uint8Array(6)), (byte) => byte.toString(16).padStart(2, "0")).join("");
-
 export const newDashboard = (title: string, range = DEFAULT_RANGE): Dashboard => ({ version: VERSION, title, range, refresh: "off", panels: [] });
 
 export const usualSize = (view: PanelView) => (view === "number" ? { width: 3, height: 2 } : { width: 6, height: 5 });

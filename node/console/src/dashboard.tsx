@@ -2,11 +2,12 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { copyToClipboard } from "./clipboard.ts";
-import { newId, type Panel, usualSize, withPanel, withPanelAt } from "./dashboard-format.ts";
+import { type Panel, usualSize, withPanel, withPanelAt } from "./dashboard-format.ts";
 import { DASHBOARDS, formatLink, type Link } from "./dashboard-link.ts";
 import { useEdits, useRounds } from "./dashboard-state.ts";
 import type { StoredDashboard } from "./dashboards-api.ts";
 import { Icon } from "./icon.tsx";
+import { newId } from "./id.ts";
 import { PanelEditor } from "./panel-editor.tsx";
 import { PanelCard, type PanelEdits } from "./panel.tsx";
 import { ProblemBox } from "./problem.tsx";

@@ -2,11 +2,12 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { asProblem, type Problem } from "./api.ts";
-import { newDashboard, newId } from "./dashboard-format.ts";
+import { newDashboard } from "./dashboard-format.ts";
 import { DASHBOARDS, formatLink, type Link, parseLink } from "./dashboard-link.ts";
 import { DashboardView } from "./dashboard.tsx";
 import { fetchDashboard, fetchDashboards, saveDashboard } from "./dashboards-api.ts";
 import { Icon } from "./icon.tsx";
+import { newId } from "./id.ts";
 import { TitleField } from "./panel-editor.tsx";
 import { ProblemBox } from "./problem.tsx";
 import { canWrite, checkRole } from "./role.ts";

@@ -1,8 +1,8 @@
 // Uploads the rows of a file into a table. Retries write no row twice.
 
 import { asProblem, type Column, isCancelled, KEY_REUSED, Problem, quoteIdentifier, request, runStatement, type Table, type WriteResult } from "./api.ts";
-import { newId } from "./dashboard-format.ts";
 import type { Chunk } from "./file-reader.ts";
+import { newId } from "./id.ts";
 import { legacyChunk } from "./legacy-chunk.ts";
 import { withQuery } from "./load-options.ts";
 
