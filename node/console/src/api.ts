@@ -2,7 +2,7 @@
 
 import { isReadOnly, isRemoval } from "./session.ts";
 import { basePath, type Vault } from "./storage.ts";
-import { type Login, storedLogin, storeLogin, token as ownToken, vault } from "./user.ts";
+import { endLogin, type Login, storedLogin, storeLogin, token as ownToken, vault } from "./user.ts";
 
 /** A column of a result or table, with its type in DuckDB's notation. */
 export interface Column {
@@ -181,6 +181,9 @@ const RENEWAL_SECONDS = 30;
 let login = storedLogin();
 let renewal: Promise<void> | undefined;
 
+/** Uses a token without storing it. */
+export const keepInMemory = (token: string) => void (login = { token });
+
 async function currentToken(): Promise<string> {
   const { expires = Infinity, refresh_token } = login ?? {};
   if (refresh_token && expires - RENEWAL_SECONDS < Date.now() / 1000) {
@@ -201,7 +204,9 @@ export async function request(path: string, init: RequestInit = {}, given?: stri
   const response = await fetch(basePath + path, { ...init, headers, cache: "no-store", credentials: "same-origin" });
   if (response.ok) return response;
   const body = await response.json().catch(() => ({}));
-  throw new Problem({ ...body, status: response.status });
+  const problem = new Problem({ ...body, status: response.status });
+  if (problem.code === "unauthorized" && login?.name && token === login.token) endLogin(login, problem.message);
+  throw problem;
 }
 
 export async function getJson<T>(path: string, signal?: AbortSignal): Promise<T> {

@@ -17,6 +17,7 @@ import { QueuesPage } from "./queues.tsx";
 import { hasRole, loadUser, mayLoad, mayRead, user } from "./role.ts";
 import { SignIn } from "./signin.tsx";
 import { SourcesPage } from "./sources.tsx";
+import type { Vault } from "./storage.ts";
 import { inheritTabs } from "./tabs.ts";
 import { type Theme, theme } from "./theme.ts";
 import { followUser, forgetRefusedToken, signOut, takeInherited } from "./user.ts";
@@ -39,9 +40,12 @@ const page = computed(() => Object.keys(PAGES).find((name) => name === fragment.
 followUser();
 addEventListener("hashchange", () => (fragment.value = location.hash));
 
+/** Outlasts a `start` that ends at the sign-in page. */
+const inherited: Vault[] = [];
+
 /** Finds out whether the gateway accepts the token. */
 async function start() {
-  const inherited = takeInherited();
+  inherited.push(...takeInherited());
   await refreshCatalog();
   if (catalogProblem.value?.code === "unauthorized") return forgetRefusedToken();
   // Without an answer, the token may be a stranger's guess.
@@ -55,11 +59,11 @@ async function start() {
 
 export function App() {
   const [isLoaded, setLoaded] = useState(false);
-  useEffect(() => void start().finally(() => setLoaded(true)), []);
+  useEffect(() => void (isLoaded || start().finally(() => setLoaded(true))), [isLoaded]);
   const problem = catalogProblem.value;
   // A gateway without tokens accepts all requests.
   if (!isLoaded) return null;
-  if (problem?.code === "unauthorized") return <SignIn />;
+  if (problem?.code === "unauthorized") return <SignIn onEntered={() => setLoaded(false)} />;
   // The dialog for loading files is part of the query page. On a hidden page it would be open but invisible.
   const visiblePage = pendingFiles.value.length > 0 ? "#query" : page.value;
   return (

@@ -1,23 +1,40 @@
 // Who is signed in. A page has one token for its whole life, and is loaded anew for another, so that nothing in its
 // memory reaches the next user.
 
-import { openVault, storageKey, Vault } from "./storage.ts";
+import { basePath, openVault, storageKey, Vault } from "./storage.ts";
 
 const TOKEN_KEY = storageKey("token");
 const LOGIN_KEY = storageKey("login");
 const PREVIOUS_TOKEN_KEY = storageKey("previous token");
+const NOTICE_KEY = storageKey("sign-in notice");
 /** Changes with each sign-out. A browser tab keeps the value that it has signed in under. */
 const SIGN_OUT_MARK = "signed out";
+/** Begins a token that is a user's name and password. Such a token is never stored. */
+export const PASSWORD_TOKEN = "basic.";
 
 /** Stores the token for this browser tab only. */
 function storeToken(token: string) {
   const owner = new Vault(token);
-  sessionStorage.removeItem(LOGIN_KEY);
+  removeLogin();
   sessionStorage.setItem(TOKEN_KEY, token);
   owner.write([sessionStorage], SIGN_OUT_MARK, owner.read(localStorage, SIGN_OUT_MARK));
 }
 
-const removeToken = () => [TOKEN_KEY, LOGIN_KEY].forEach((key) => sessionStorage.removeItem(key));
+function removeToken() {
+  removeLogin();
+  sessionStorage.removeItem(TOKEN_KEY);
+}
+
+/** Also revokes a token that the console has created. If that fails, the token still expires soon. */
+function removeLogin() {
+  const login = storedLogin();
+  sessionStorage.removeItem(LOGIN_KEY);
+  if (!login?.name) return;
+  const headers = { authorization: `Bearer ${login.token}`, "content-type": "application/json" };
+  const body = JSON.stringify({ sql: `DROP TOKEN ${login.name}` });
+  // With keepalive, the request outlives the page.
+  void fetch(`${basePath}v1/sql`, { method: "POST", headers, body, keepalive: true }).catch(() => undefined);
+}
 
 /** What a user's requests carry. Passwords and the issuer's tokens change, so a user's `token` is their storage key. */
 export interface Login {
@@ -25,7 +42,20 @@ export interface Login {
   /** In seconds since the Unix epoch. */
   expires?: number;
   refresh_token?: string | null;
+  /** That of the API token which a password was exchanged for. */
+  name?: string;
 }
+
+/** What the sign-in page says after the next page load. */
+interface Notice {
+  message: string;
+  /** The user who is to repeat their password, for this page only. */
+  user?: string;
+}
+
+export const notice = JSON.parse(sessionStorage.getItem(NOTICE_KEY) ?? "null") as Notice | null;
+if (notice) sessionStorage.removeItem(NOTICE_KEY);
+export const leaveNotice = (next: Notice) => sessionStorage.setItem(NOTICE_KEY, JSON.stringify(next));
 
 export const storeLogin = (login: Login) => sessionStorage.setItem(LOGIN_KEY, JSON.stringify(login));
 export const storedLogin = () => JSON.parse(sessionStorage.getItem(LOGIN_KEY) ?? "null") as Login | null;
@@ -52,6 +82,9 @@ function takeTokenFromUrl(): boolean {
   return true;
 }
 takeTokenFromUrl();
+
+// Earlier releases stored passwords.
+if ([storedLogin()?.token, sessionStorage.getItem(TOKEN_KEY)].some((stored) => stored?.startsWith(PASSWORD_TOKEN))) removeToken();
 
 /** Whether the token was signed out in another browser tab, perhaps while this one was closed. */
 const isSignedOut = (owner: Vault) => owner.read(localStorage, SIGN_OUT_MARK) !== owner.read(sessionStorage, SIGN_OUT_MARK);
@@ -83,10 +116,23 @@ function restart() {
 }
 
 /** `previous` is the same user's former token, whose work the new one takes over. */
-export function signIn(next: string, previous: string, login?: Login) {
+export function storeUser(next: string, previous: string, login?: Login) {
   storeToken(next);
   if (login) storeLogin(login);
   if (previous && previous !== next) sessionStorage.setItem(PREVIOUS_TOKEN_KEY, previous);
+}
+
+export function signIn(next: string, previous: string, login?: Login) {
+  storeUser(next, previous, login);
+  restart();
+}
+
+/** Returns to the sign-in page, since the gateway no longer accepts the login. */
+export function endLogin(refused: Login, reason: string) {
+  // A link may have brought another token since the request was sent.
+  if (storedLogin()?.token !== refused.token) return;
+  [TOKEN_KEY, LOGIN_KEY].forEach((key) => sessionStorage.removeItem(key));
+  leaveNotice({ message: `Your session has ended: ${reason}. Sign in again to go on with your work.` });
   restart();
 }
 
@@ -102,7 +148,7 @@ function leave() {
   restart();
 }
 
-/** The work that this user takes over: that of their previous token, and what was stored without one. Call it once. */
+/** The work that this user takes over: that of their previous token, and what was stored without one. */
 export function takeInherited(): Vault[] {
   const previous = sessionStorage.getItem(PREVIOUS_TOKEN_KEY);
   sessionStorage.removeItem(PREVIOUS_TOKEN_KEY);

@@ -28,6 +28,8 @@ let url: string;
 
 const run = (...words: string[]) => promisify(execFile)(program!, words, { env: { RAFTDUCK_URL: url, XDG_STATE_HOME: folder }, timeout: 60_000 });
 const pages = (page: Page) => page.getByRole("navigation", { name: "Pages" }).getByRole("link").allTextContents();
+const admin = async (sql: string) => (await run("sql", `--token=${TOKEN}`, sql)).stdout;
+const PASSWORD = "a long phrase";
 
 before(async () => {
   if (skip) return;
@@ -148,4 +150,66 @@ void test("without the provider, an admin makes a user and a backup, and an audi
   assert.match((await run("sql", `--token=${token}`, "SELECT 'I am ' || current_user AS who")).stdout, /I am cy/);
   await run("logout");
   await assert.rejects(run("sql", `--token=${token}`, "SELECT 1"), /token is not known/);
+});
+
+async function enterPassword(page: Page, user: string) {
+  await page.getByLabel("User", { exact: true }).fill(user);
+  await page.getByLabel("Password").fill(PASSWORD);
+  await page.keyboard.press("Enter");
+}
+
+async function assertSignedIn(page: Page, user: string) {
+  await runStatement(page, "SELECT 'I am ' || current_user AS who");
+  await page.getByRole("gridcell", { name: `I am ${user}` }).waitFor();
+  assert.doesNotMatch(await page.evaluate(() => JSON.stringify([localStorage, sessionStorage])), /basic\.|long phrase/);
+}
+
+void test("a password is exchanged for a token, which signing out drops", { skip }, async () => {
+  await admin(`CREATE USER di PASSWORD '${PASSWORD}'`);
+  const tokens = () => admin("SELECT name FROM raftduck.tokens WHERE user_name = 'di' AND expires_at < now() + INTERVAL 13 HOURS");
+  const page = await open();
+  await enterPassword(page, "di");
+  await assertSignedIn(page, "di");
+  await page.reload();
+  await assertSignedIn(page, "di");
+
+  await admin(`DROP TOKEN ${/console_\w+/.exec(await tokens())![0]} FOR di`);
+  await runStatement(page, "SELECT 1");
+  await page.getByRole("alert").getByText("Your session has ended").waitFor();
+  await enterPassword(page, "di");
+  await assertSignedIn(page, "di");
+  await page.getByRole("button", { name: "Sign out" }).click();
+  for (const end = Date.now() + 30_000; /console_/.test(await tokens()); ) assert.ok(Date.now() < end, "the token remains");
+});
+
+for (const [user, cause] of [["ed", "no token can be created"], ["flo", "the user chooses that"]] as const) {
+  void test(`the password stays in memory if ${cause}`, { skip }, async () => {
+    await admin(`CREATE USER ${user} PASSWORD '${PASSWORD}'`);
+    const page = await open();
+    await page.getByLabel("User", { exact: true }).fill(user);
+    if (user === "flo") await page.getByLabel("This page only").check();
+    else await page.route("**/v1/sql", (route) => route.fulfill({ status: 503, json: { detail: "no quorum" } }), { times: 1 });
+    await enterPassword(page, user);
+    await page.getByRole("alert").getByText(user === "flo" ? /^Enter your password once more/ : /no quorum.*once more/).waitFor();
+    await assertAccessible(page, "password for this page");
+    await enterPassword(page, user);
+    await assertSignedIn(page, user);
+    await runStatement(page, "CREATE TOKEN mine");
+    await page.getByRole("gridcell", { name: /^rdk_/ }).waitFor();
+    await page.reload();
+    await page.getByLabel("Token").waitFor();
+  });
+}
+
+void test("a password that an earlier release has stored is removed", { skip }, async () => {
+  await admin(`CREATE USER gil PASSWORD '${PASSWORD}'`);
+  const page = await open();
+  await page.getByLabel("Token").waitFor();
+  await page.evaluate((pair) => {
+    sessionStorage.setItem("raftduck/token", "storage key");
+    sessionStorage.setItem("raftduck/login", JSON.stringify({ token: `basic.${btoa(pair)}` }));
+  }, `gil:${PASSWORD}`);
+  await page.reload();
+  await page.getByLabel("Token").waitFor();
+  assert.doesNotMatch(await page.evaluate(() => JSON.stringify(sessionStorage)), /basic\./);
 });
