@@ -7,13 +7,16 @@
 //! The limit counts for the whole process, so another thread's allocation can fail at the same moment. The apply thread
 //! tries again. If that happens in a commit or a checkpoint, the store halts, and recovers from the log.
 
+#[cfg(wrapped_library)]
+mod new_handler;
+
 use std::cell::Cell;
 
 use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::resources::Machine;
-use crate::system_memory::held_bytes;
+use crate::system_memory::own_held_bytes;
 
 /// How much may always be allocated until the next [`AllocationLimit::update`], since other threads need a little too.
 const MIN_HEADROOM_BYTES: u64 = 2 << 20;
@@ -24,6 +27,8 @@ static ORIGINAL: Mutex<Option<Rlimit>> = Mutex::new(None);
 thread_local! {
     /// Whether this thread is within [`exempt`].
     static IS_EXEMPT: Cell<bool> = const { Cell::new(false) };
+    /// How often C++'s `new` has failed within it.
+    static FAILED_NEWS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// The operating system's limit for the private memory of this process, which follows the memory that is available. It
@@ -42,6 +47,8 @@ impl AllocationLimit {
     /// Allows half of what is available now: other processes may take memory too until the next call.
     pub(crate) fn update(&mut self) {
         let Some(available) = (self.available)() else { return };
+        #[cfg(wrapped_library)]
+        new_handler::install();
         let headroom = (available.saturating_sub(Machine::current().reserve_bytes()) / 2).max(MIN_HEADROOM_BYTES);
         allow(headroom, ORIGINAL.lock().get_or_insert_with(|| getrlimit(Resource::Data)));
         self.is_set = true;
@@ -60,6 +67,7 @@ impl AllocationLimit {
 /// let the exception of a failed allocation through, and that aborts the process when it reaches Rust.
 pub(crate) fn exempt<T>(copy: impl FnOnce() -> T) -> T {
     let before = IS_EXEMPT.replace(true);
+    FAILED_NEWS.set(0);
     let result = copy();
     IS_EXEMPT.set(before);
     result
@@ -79,7 +87,7 @@ pub(crate) fn raise_if_exempt(bytes: u64, failures: u64) -> bool {
 
 /// Lets the process take so many more bytes than it has.
 fn allow(headroom: u64, original: &Rlimit) {
-    if let Some(held) = held_bytes(std::process::id()) {
+    if let Some(held) = own_held_bytes() {
         let bytes = original.current.unwrap_or(u64::MAX).min(held.saturating_add(headroom));
         set(Rlimit { current: Some(bytes), maximum: original.maximum });
     }

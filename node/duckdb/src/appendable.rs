@@ -63,13 +63,17 @@ pub(crate) fn types(schema: &Schema) -> Result<Vec<LogicalTypeHandle>, Box<dyn E
 /// Makes a piece the output of a table function, whose columns have to be the [`types`] of its schema. Without a piece,
 /// the scan ends.
 pub(crate) fn write_chunk(piece: Option<&RecordBatch>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
+    allocation_limit::exempt(|| fill(piece, output))
+}
+
+fn fill(piece: Option<&RecordBatch>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
     let Some(piece) = piece else {
         output.set_len(0);
         return Ok(());
     };
     // Texts and lists in `output` would count against DuckDB's memory limit. At that limit, its C API throws a C++
     // exception, which aborts the process when it reaches Rust. A chunk of our own has no such limit.
-    let chunk = allocation_limit::exempt(|| chunk_of(piece))?;
+    let chunk = chunk_of(piece)?;
     for column in 0..chunk.num_columns().min(output.num_columns()) as u64 {
         // SAFETY: Both chunks are alive and have this column, with the type from `types`. A reference shares the
         // ownership of the vector's buffer, so `chunk` may be dropped before `output` is read.

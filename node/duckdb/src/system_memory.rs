@@ -1,6 +1,7 @@
 //! The memory of the machine and of its control groups (cgroups(7)), as Linux reports it.
 
 use std::fs;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
@@ -61,6 +62,15 @@ pub fn available_bytes() -> Option<u64> {
 pub(crate) fn held_bytes(process: u32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     kernel_bytes(&status, "VmData:")
+}
+
+/// The same for this process. It is asked when `malloc` has just failed, so it does not allocate if it can avoid it.
+pub(crate) fn own_held_bytes() -> Option<u64> {
+    let mut status = [0; 4096];
+    let length = fs::File::open("/proc/self/status").ok()?.read(&mut status).ok()?;
+    let held = str::from_utf8(&status[..length]).ok().and_then(|status| kernel_bytes(status, "VmData:"));
+    // A long list of groups can come first.
+    held.or_else(|| held_bytes(std::process::id()))
 }
 
 /// The memory of this process that the kernel cannot reclaim. gVisor only reports it together with mapped files.
