@@ -32,6 +32,34 @@ const SMALL_BUFFER: &str = "1MiB";
 /// For the tables at these places, what an index has found: see [`crate::index::probe::Probe::conditions`].
 pub(super) type IndexedRows = BTreeMap<usize, Vec<String>>;
 
+/// What is set on a connection. The default stands for a new one.
+#[derive(Clone, Copy, Default)]
+struct Settings {
+    memory_bytes: u64,
+    /// See [`QuerySpec::in_any_order`].
+    in_any_order: bool,
+    has_small_buffer: bool,
+}
+
+impl Settings {
+    /// The statements that lead from these to others.
+    fn changes_to(self, Self { memory_bytes, in_any_order, has_small_buffer }: Self) -> Vec<String> {
+        let mut changes = Vec::new();
+        if self.memory_bytes != memory_bytes {
+            changes.push(format!("SET operator_memory_limit = '{memory_bytes}B'"));
+        }
+        if self.in_any_order != in_any_order {
+            changes.push(format!("SET SESSION preserve_insertion_order = {}", !in_any_order));
+        }
+        match (self.has_small_buffer, has_small_buffer) {
+            (false, true) => changes.push(format!("SET streaming_buffer_size = '{SMALL_BUFFER}'")),
+            (true, false) => changes.push("RESET streaming_buffer_size".to_owned()),
+            _ => {}
+        }
+        changes
+    }
+}
+
 /// A DuckDB connection with its views. It has no transaction while it is idle.
 pub(crate) struct QuerySession {
     pub connection: Connection,
@@ -43,11 +71,7 @@ pub(crate) struct QuerySession {
     /// The tables that were sent with its last query, which still exist.
     given: Vec<QueryTable>,
     given_bytes: u64,
-    /// The memory limit that is set on the connection.
-    memory_bytes: u64,
-    /// What is set on the connection for [`QuerySpec::in_any_order`].
-    in_any_order: bool,
-    has_small_buffer: bool,
+    settings: Settings,
     zone: ConnectionZone,
 }
 
@@ -71,9 +95,7 @@ impl QuerySession {
             unapplied,
             given: Vec::new(),
             given_bytes: 0,
-            memory_bytes: 0,
-            in_any_order: false,
-            has_small_buffer: false,
+            settings: Settings::default(),
             zone: ConnectionZone::default(),
         };
         (0..views.tables.len()).try_for_each(|place| session.create_view(place))?;
@@ -98,10 +120,8 @@ impl QuerySession {
     /// may take. That is `most_bytes`, or less if the query says so.
     pub(crate) fn with(mut self, spec: &QuerySpec, most_bytes: u64, query: &Query) -> Result<Self, Fault> {
         let (given, memory_bytes) = (&spec.query_tables, spec.memory_bytes.unwrap_or(most_bytes).min(most_bytes));
-        if self.memory_bytes != memory_bytes {
-            self.connection.execute_batch(&format!("SET operator_memory_limit = '{memory_bytes}B'"))?;
-            self.memory_bytes = memory_bytes;
-        }
+        let has_small_buffer = spec.max_rows.is_some_and(|rows| rows <= FEW_ROWS);
+        let settings = Settings { memory_bytes, in_any_order: spec.in_any_order, has_small_buffer };
         let changed: Vec<&QueryTable> = given.iter().filter(|table| !self.given.contains(table)).collect();
         // Unchanged tables have their size, but this query may have less memory.
         if !changed.is_empty() || self.given_bytes > memory_bytes {
@@ -109,12 +129,11 @@ impl QuerySession {
         }
         if !changed.is_empty() {
             // All stores need the rows in the same order, since sums of floating-point numbers depend on it.
-            self.allow_any_order(false)?;
+            self.set(Settings { in_any_order: false, ..settings })?;
             given::replace(&self.connection, &changed, &|| query.ended().is_none())?;
             self.given.clone_from(given);
         }
-        self.allow_any_order(spec.in_any_order)?;
-        self.use_small_buffer(spec.max_rows.is_some_and(|rows| rows <= FEW_ROWS))?;
+        self.set(settings)?;
         self.zone.follow(&self.connection, &spec.sql)?;
         Ok(self)
     }
@@ -124,21 +143,10 @@ impl QuerySession {
         self.buffered.iter().map(|rows| &rows.scan).chain(self.unapplied.values().map(|rows| &rows.scan)).collect()
     }
 
-    fn allow_any_order(&mut self, in_any_order: bool) -> Result<(), Fault> {
-        if self.in_any_order != in_any_order {
-            self.connection.execute_batch(&format!("SET SESSION preserve_insertion_order = {}", !in_any_order))?;
-            self.in_any_order = in_any_order;
-        }
-        Ok(())
-    }
-
-    fn use_small_buffer(&mut self, is_small: bool) -> Result<(), Fault> {
-        match (self.has_small_buffer, is_small) {
-            (false, true) => self.connection.execute_batch(&format!("SET streaming_buffer_size = '{SMALL_BUFFER}'"))?,
-            (true, false) => self.connection.execute_batch("RESET streaming_buffer_size")?,
-            _ => {}
-        }
-        self.has_small_buffer = is_small;
+    /// After an error, the settings are unknown, and the session has to be closed.
+    fn set(&mut self, settings: Settings) -> Result<(), Fault> {
+        self.settings.changes_to(settings).iter().try_for_each(|sql| self.connection.execute_batch(sql))?;
+        self.settings = settings;
         Ok(())
     }
 }
@@ -197,5 +205,18 @@ impl IdleSessions {
     #[cfg(test)]
     pub(crate) fn idle(&self) -> usize {
         self.idle.lock().len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_settings_that_differ_are_set() {
+        let all = Settings { memory_bytes: 1 << 20, in_any_order: true, has_small_buffer: true };
+        assert_eq!(Settings::default().changes_to(all).len(), 3);
+        assert!(all.changes_to(all).is_empty());
+        assert_eq!(all.changes_to(Settings { has_small_buffer: false, ..all }), ["RESET streaming_buffer_size"]);
     }
 }
