@@ -1,7 +1,8 @@
 //! Divides waiting entries into few transactions, since each statement takes milliseconds.
 //!
 //! Only a partition's own entries have an order. So one whose next entry cannot join a transaction waits for the next,
-//! while the others go on. Changes of a table's schema or history, and deletions of spans, each take one of their own.
+//! while the others go on. Changes of a table's schema or history, and deletions of spans, each take one of their own,
+//! but partitions share one to learn of versions that the physical table has already.
 //! Partitions that a caller waits for go first, so that a statement need not wait for the followers of its other partitions.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
@@ -15,7 +16,7 @@ use raftduck_model::{
     TableId, limits,
 };
 
-use super::{Applier, no_outcome};
+use super::{Applier, no_outcome, schema_change};
 use crate::apply::decode::{self, Action, RowChange};
 use crate::apply::entry::{EngineEntry, OnApplied, answer};
 use crate::apply::plan::DecodedEntry;
@@ -32,9 +33,11 @@ const FIRST_INDEX: u64 = 1;
 
 type Queue = VecDeque<EngineEntry>;
 
-/// How an entry is applied. All but the first need a transaction of their own.
+/// How an entry is applied. All but the first two need a transaction of their own.
 enum Step {
     Shared(DecodedEntry),
+    /// A version that changes no physical table. It shares a transaction with those of other partitions.
+    Learn(LogTime, Box<Table>),
     Alone(DecodedEntry),
     ChangePast(DecodedEntry),
     Cut(DecodedEntry, Split),
@@ -141,6 +144,7 @@ impl Applier {
             for (part, queue) in &mut queues {
                 self.apply_unshared(*part, queue)?;
             }
+            self.apply_learned(&mut queues)?;
             queues.retain(|(_, queue)| !queue.is_empty());
         }
         Ok(())
@@ -211,7 +215,7 @@ impl Applier {
     fn apply_unshared(&mut self, part: PartitionId, queue: &mut Queue) -> Result<(), Fault> {
         while let Some((step, id)) = self.first_step(part, queue).zip(queue.front().map(|entry| entry.id)) {
             let outcome = match step {
-                Step::Shared(_) => break,
+                Step::Shared(_) | Step::Learn(..) => break,
                 Step::Alone(entry) => self.commit_entries(&[entry])?.pop().ok_or_else(no_outcome)?,
                 Step::ChangePast(entry) => self.apply_to_past(entry)?,
                 Step::Cut(entry, split) => match self.cut(entry, split) {
@@ -229,6 +233,56 @@ impl Applier {
             answer(queue.pop_front().and_then(|entry| entry.done), outcome);
         }
         Ok(())
+    }
+
+    /// Applies the first entry of each queue that begins with a [`Step::Learn`]. A store that is behind has many of them.
+    fn apply_learned(&mut self, queues: &mut [(PartitionId, Queue)]) -> Result<(), Fault> {
+        let (mut entries, mut tables, mut callbacks) = (Vec::new(), Vec::new(), Vec::new());
+        for (part, queue) in queues {
+            if let Some(Step::Learn(time, table)) = self.first_step(*part, queue)
+                && let Some(EngineEntry { id, done, .. }) = queue.pop_front()
+            {
+                self.settle(Scope::Table(table.id))?;
+                entries.push(DecodedEntry::new(*part, id, time, Action::ChangeTable(table.id)));
+                tables.push(*table);
+                callbacks.push(done);
+            }
+        }
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let outcomes = match self.learn_versions(&entries, &tables) {
+            // Only an entry that is alone may be refused.
+            Err(Fault::Statement(_)) => {
+                let alone = entries.iter().zip(&tables);
+                let alone = alone.map(|(it, table)| self.change_table(it.part, it.id, it.time, table.id, Some(table)));
+                alone.collect::<Result<Vec<_>, Fault>>()?
+            }
+            outcomes => outcomes?,
+        };
+        callbacks.into_iter().zip(outcomes).for_each(|(done, outcome)| answer(done, outcome));
+        Ok(())
+    }
+
+    /// Records in one transaction that each entry's partition knows its table. No partition may have two of them.
+    fn learn_versions(&mut self, entries: &[DecodedEntry], tables: &[Table]) -> Result<Vec<ApplyOutcome>, Fault> {
+        let (plan, shared, sizes) = (self.plan(entries), Arc::clone(&self.shared), schema_change::TableSizes::new());
+        let (_no_checkpoint, (changes, committed)) =
+            self.write_entries(entries, Some(&shared.schema_lock), |connection, catalog, journal| {
+                let learned = shared.commit(connection, || {
+                    let each = entries.iter().zip(tables);
+                    each.map(|(entry, table)| schema_change::set_schema(connection, catalog, entry.part, table, &sizes))
+                        .collect::<Result<Vec<_>, Fault>>()
+                })?;
+                journal.note(&plan);
+                Ok(learned)
+            })?;
+        for (change, entry) in changes.into_iter().zip(entries) {
+            change.apply_to(&mut self.catalog, entry.part);
+        }
+        let outcomes = self.publish(plan);
+        drop(committed);
+        Ok(outcomes)
     }
 
     /// Decodes the first entry of a queue. One that this build does not know blocks the partition.
@@ -260,7 +314,15 @@ impl Applier {
             CommandBody::Maintenance(transaction) => Action::Maintenance(transaction),
             CommandBody::Rewrite(rewrite) => return self.rewrite_step(entry, rewrite, None),
             CommandBody::Upsert(rewrite, action) => return self.rewrite_step(entry, rewrite, Some(action)),
-            CommandBody::SetSchema(table) => return Step::ChangeTable(time, table.id, Some(Box::new(table))),
+            CommandBody::SetSchema(table) => {
+                let is_stored =
+                    self.catalog.physical(table.id).is_some_and(|it| it.definition.version >= table.version);
+                return if is_stored && self.shared.failed_entries.piece(part, id.index).is_none() {
+                    Step::Learn(time, Box::new(table))
+                } else {
+                    Step::ChangeTable(time, table.id, Some(Box::new(table)))
+                };
+            }
             CommandBody::DropTable(table) => return Step::ChangeTable(time, table, None),
         };
         Step::Shared(DecodedEntry { action, ..entry })

@@ -61,6 +61,33 @@ async fn after_tables_changed_the_next_transaction_asks_what_duckdb_holds() {
     assert!(!is_asked(), "an install has asked by itself, after its last step");
 }
 
+#[tokio::test]
+async fn partitions_that_are_behind_learn_of_a_version_in_one_transaction() {
+    const VERSIONS: u32 = 8;
+    let (_folder, store) = fresh(Duration::ZERO);
+    let entry = |version: u32| {
+        let columns = (0..version).map(|place| Column::new(format!("c{place}"), ColumnType::BigInt)).collect();
+        let table =
+            Table { id: TableId(1), name: "t".into(), version: SchemaVersion(version), columns, ..Table::default() };
+        let payload = Payload::Command(Command::new(LogTime(1), CommandBody::SetSchema(table)).encode());
+        EngineEntry { id: LogId { term: 1, leader: ReplicaId(1), index: version.into() }, payload, done: None }
+    };
+    let parts = [1, 2, 3, 4, 5, 6].map(PartitionId);
+    let batches = parts.map(|partition| ApplyBatch { partition, entries: (1..=VERSIONS).map(entry).collect() });
+    let [a, b, c, d, e, f] = batches.map(|batch| store.apply(batch));
+    let queued = {
+        // Nothing is applied until all are queued. So the apply thread takes them in at most two turns.
+        let journal = store.shared().checkpoints.journal();
+        async move { drop(journal) }
+    };
+    let (a, b, c, d, e, f, ()) = tokio::join!(a, b, c, d, e, f, queued);
+    assert!([a, b, c, d, e, f].iter().all(Result::is_ok));
+    for part in parts {
+        assert!((1..=VERSIONS).all(|version| store.knows(part, TableId(1), SchemaVersion(version))), "{part}");
+    }
+    assert!(store.stats().transactions <= 3 * u64::from(VERSIONS), "{:?}", store.stats());
+}
+
 /// The log repeats such changes after a restart, which docs/internals/storage.md limits.
 #[test]
 fn no_more_is_applied_while_changes_that_no_checkpoint_contains_take_half_of_the_memory() {
