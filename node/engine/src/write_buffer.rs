@@ -21,7 +21,7 @@ use arrow::datatypes::UInt64Type;
 use parking_lot::Mutex;
 use raftduck_model::{LogIndex, PartitionId, Table, TableId};
 
-use self::partition::PartitionBuffer;
+use self::partition::{HeldRows, PartitionBuffer};
 use crate::apply::conflicts::RowId;
 use crate::store::run_layout::RunLayout;
 
@@ -45,6 +45,7 @@ struct State {
     rates: BTreeMap<TableId, (f64, Instant)>,
     /// While a checkpoint waits for the buffer to be empty: the bytes that it may have. They only decrease.
     drain_limit: Option<usize>,
+    held: HeldRows,
     flushed: Vec<Flushed>,
     last_flushed: Option<(TableId, PartitionId)>,
 }
@@ -111,9 +112,10 @@ impl WriteBuffer {
         let mut state = self.0.lock();
         let shrunk = |limit: usize| limit.min(state.bytes()).saturating_sub(DRAIN_FACTOR * chunk.bytes);
         state.drain_limit = state.drain_limit.map(shrunk);
-        let buffer = state.tables.entry(definition.id).or_insert_with(new).partitions.entry(part).or_default();
+        let State { tables, held, .. } = &mut *state;
+        let buffer = tables.entry(definition.id).or_insert_with(new).partitions.entry(part).or_default();
         buffer.run_groups = run_groups as usize;
-        buffer.push(chunk);
+        buffer.push(chunk, held);
     }
 
     /// The definition of the physical table, if it has rows here.
@@ -142,6 +144,11 @@ impl WriteBuffer {
         self.0.lock().bytes()
     }
 
+    /// The memory of rows that have left, and that queries or backups still read.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.0.lock().held.bytes()
+    }
+
     pub(crate) fn has(&self, scope: Scope, limits: RunLimits) -> bool {
         self.0.lock().next_to_flush(scope, limits).is_some()
     }
@@ -152,10 +159,10 @@ impl WriteBuffer {
     }
 
     fn remove(&self, flushed: Flushed) {
-        let mut state = self.0.lock();
+        let state = &mut *self.0.lock();
         let Some(table) = state.tables.get_mut(&flushed.table) else { return };
         if let Some(buffer) = table.partitions.get_mut(&flushed.part) {
-            buffer.remove(flushed.rows as usize, flushed.run.is_some());
+            buffer.remove(flushed.rows as usize, flushed.run.is_some(), &mut state.held);
         }
         table.partitions.retain(|_, buffer| buffer.rows > 0);
         state.tables.retain(|_, table| !table.partitions.is_empty());

@@ -86,6 +86,8 @@ impl Applier {
             && shared.options.buffer_bytes > 0
             && Feature::Compaction.is_at(shared.schemas.level())
             && shared.sort_keys.lock().contains_key(&table)
+            // Readers can only hold what was buffered. So this bounds their sum, and nobody waits or is ended.
+            && shared.buffer.held_bytes() <= shared.options.buffer_bytes
     }
 
     /// None if the rows have to be converted or padded, or may have made an earlier process fail.

@@ -38,7 +38,8 @@ pub struct StoreOptions {
     /// checkpoint, and can spill little of it: a column's newest segments grow from 2 KiB by doubling, and only whole
     /// blocks can be spilled.
     pub unpacked_bytes: usize,
-    /// The memory for rows of bulk loads that wait for a run, in addition to `memory_bytes`.
+    /// The memory for rows of bulk loads that wait for a run, in addition to `memory_bytes`. Queries and backups may
+    /// hold as much again of rows that were flushed.
     pub buffer_bytes: usize,
     /// How long an entry is held back if no caller waits for it, so that others can share its transaction. A
     /// transaction with one row takes as long as one with a thousand.

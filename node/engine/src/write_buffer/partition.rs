@@ -1,7 +1,7 @@
 //! The buffered rows of one table and partition, in log order, and how many of them make the next run. Pure.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
@@ -36,6 +36,25 @@ impl Chunk {
     }
 }
 
+/// Batches that have left the buffer while queries or backups had them, each with its memory.
+#[derive(Default)]
+pub(super) struct HeldRows(Vec<(Weak<RecordBatch>, usize)>);
+
+impl HeldRows {
+    /// Call it before the chunk gives up its batch.
+    fn note(&mut self, chunk: &Chunk) {
+        if Arc::strong_count(&chunk.rows) > 1 {
+            self.0.push((Arc::downgrade(&chunk.rows), chunk.bytes));
+        }
+    }
+
+    /// The most that readers still hold. A chunk that was flushed in parts may count once for each.
+    pub(super) fn bytes(&mut self) -> usize {
+        self.0.retain(|(rows, _)| rows.strong_count() > 0);
+        self.0.iter().map(|(_, bytes)| bytes).sum()
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(crate) struct RunLimits {
     pub group_rows: usize,
@@ -62,7 +81,7 @@ pub(super) struct PartitionBuffer {
 }
 
 impl PartitionBuffer {
-    pub(super) fn push(&mut self, chunk: Chunk) {
+    pub(super) fn push(&mut self, chunk: Chunk, held: &mut HeldRows) {
         self.append(chunk);
         let Some(start) = self.chunks.len().checked_sub(SMALL_CHUNKS) else { return };
         if self.chunks.range(start..).any(|chunk| chunk.rows.num_rows() >= SMALL_ROWS) {
@@ -72,7 +91,10 @@ impl PartitionBuffer {
         if let Ok(merged) = concat_batches(rows.schema_ref(), self.chunks.range(start..).map(|chunk| &*chunk.rows)) {
             let last = self.chunks[self.chunks.len() - 1].last;
             self.rows -= merged.num_rows();
-            self.bytes -= self.chunks.drain(start..).map(|chunk| chunk.bytes).sum::<usize>();
+            for chunk in self.chunks.drain(start..) {
+                self.bytes -= chunk.bytes;
+                held.note(&chunk);
+            }
             self.append(Chunk { last, ..Chunk::new(first, merged) });
         }
     }
@@ -126,14 +148,16 @@ impl PartitionBuffer {
     }
 
     /// Removes the oldest rows.
-    pub(super) fn remove(&mut self, mut rows: usize, were_run: bool) {
+    pub(super) fn remove(&mut self, mut rows: usize, were_run: bool, held: &mut HeldRows) {
         self.rows -= rows;
         self.follows_run = were_run;
         while let Some(chunk) = self.chunks.pop_front_if(|chunk| chunk.rows.num_rows() <= rows) {
             rows -= chunk.rows.num_rows();
             self.bytes -= chunk.bytes;
+            held.note(&chunk);
         }
-        if let Some(chunk) = self.chunks.front_mut() {
+        if let Some(chunk) = self.chunks.front_mut().filter(|_| rows > 0) {
+            held.note(chunk);
             chunk.rows = Arc::new(chunk.rows.slice(rows, chunk.rows.num_rows() - rows));
         }
     }
@@ -150,7 +174,8 @@ mod tests {
         let mut buffer = PartitionBuffer { run_groups: 4, ..PartitionBuffer::default() };
         for chunk in 0..chunks {
             let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(chunk * rows..(chunk + 1) * rows));
-            buffer.push(Chunk::new(LogId::default(), RecordBatch::try_from_iter([("n", numbers)]).unwrap()));
+            let chunk = Chunk::new(LogId::default(), RecordBatch::try_from_iter([("n", numbers)]).unwrap());
+            buffer.push(chunk, &mut HeldRows::default());
         }
         buffer
     }
@@ -166,6 +191,20 @@ mod tests {
     }
 
     #[test]
+    fn flushed_rows_count_once_until_their_last_reader_ends() {
+        let (mut buffer, mut held) = (filled(3, 2_000), HeldRows::default());
+        let (all, first, second) = (buffer.bytes, Vec::from_iter(buffer.batches()), Vec::from_iter(buffer.batches()));
+        for rows in [2_000, 500, 3_500] {
+            buffer.remove(rows, false, &mut held);
+        }
+        assert_eq!(held.bytes(), all);
+        drop(first);
+        assert_eq!(held.bytes(), all);
+        drop(second);
+        assert_eq!(held.bytes(), 0);
+    }
+
+    #[test]
     fn rows_leave_in_their_order_however_they_were_merged() {
         for rows in [1, 300, 2_000] {
             let (mut buffer, mut left) = (filled(100, rows), Vec::new());
@@ -175,7 +214,7 @@ mod tests {
                 for batch in buffer.front(count) {
                     left.extend(batch.column(0).as_primitive::<Int64Type>().values().iter().copied());
                 }
-                buffer.remove(count, false);
+                buffer.remove(count, false, &mut HeldRows::default());
             }
             assert_eq!((left, buffer.bytes), (Vec::from_iter(0..100 * rows), 0));
         }

@@ -128,6 +128,36 @@ async fn the_buffer_stays_within_its_memory() {
 }
 
 #[tokio::test]
+async fn rows_pass_the_buffer_by_while_readers_hold_too_many_flushed_ones() {
+    const ROWS: i64 = 10_000;
+    let (_folder, store) =
+        fresh_with(|options| (options.compaction, options.buffer_bytes) = (Compaction::Eager, 1 << 20));
+    store.set_sort_keys([(events().id, Vec::new())].into());
+    apply(&store, 1, 1, set_schema(&events())).await;
+    let is_buffered = async || {
+        let index = store.partition(PartitionId(1)).applied().last.unwrap().index + 1;
+        assert_eq!(
+            apply(&store, 1, index, insert(&events(), index.into(), &rows(0, ROWS))).await,
+            written(ROWS as u32)
+        );
+        store.stats().buffered_bytes > 0
+    };
+    let mut readers = Vec::new();
+    while is_buffered().await {
+        assert!(readers.len() < 8, "each holds more than a quarter of the budget");
+        let partitions = [(PartitionId(1), Copied { rows: LogIndex(0), keys: LogIndex(0) })].into();
+        let pin = PinSpec { tables: vec![events().id], partitions, visibility: Visibility::ALL };
+        readers.push(store.pin(pin).await.unwrap());
+        store.checkpoint().await.unwrap();
+    }
+    assert!(readers.len() > 1);
+    for (entries, reader) in (1..).zip(readers) {
+        assert_eq!(read_on(reader.rows(&events(), "true").await.unwrap()).await.0, entries * ROWS as usize);
+    }
+    until(is_buffered).await;
+}
+
+#[tokio::test]
 async fn values_of_every_type_are_the_same_in_the_buffer_and_in_the_file() {
     let (all, batch) = all_types();
     let table = Table { columns: all.columns, ..events() };
