@@ -3,6 +3,7 @@
 //! Each store builds its own (`apply::indexing`). They lie in files beside DuckDB's, so that memory holds only their headers.
 
 mod bloom;
+mod conversions;
 pub(crate) mod key_set;
 mod pack;
 pub(crate) mod probe;
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use raftduck_model::{ColumnId, LogIndex, PartitionId, Table, TableId};
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::conversions::Conversions;
 use self::segments::Segments;
 use crate::apply::catalog::physical_column;
 use crate::expression_columns::{ExpressionColumn, ExpressionColumns};
@@ -29,7 +31,8 @@ const FOLDER: &str = "indexes";
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct IndexId {
     pub table: TableId,
-    /// A hash of all that its hashes depend on. So after a change of a type, or of DuckDB, it is another index.
+    /// A hash of all that its hashes depend on. So after a conversion of its columns, or with another DuckDB,
+    /// it is another index.
     signature: u64,
 }
 
@@ -46,13 +49,18 @@ pub(crate) struct Index {
 
 impl Index {
     /// None if the physical table lacks a column.
-    fn of(physical: &Table, key: &[ColumnId], expression: Option<&ExpressionColumn>) -> Option<Self> {
+    fn of(
+        physical: &Table,
+        conversions: &Conversions,
+        key: &[ColumnId],
+        expression: Option<&ExpressionColumn>,
+    ) -> Option<Self> {
         let positions: Vec<usize> = key.iter().map(|id| physical.position_of(*id)).collect::<Option<_>>()?;
         let columns = Vec::from_iter(positions.iter().map(|place| physical_column(physical, *place)));
         let kinds = Vec::from_iter(positions.iter().map(|place| physical.columns[*place].kind.to_string()));
-        let (build, revised) = (raftduck_duckdb::library_version(), physical.last_revised().0);
+        let (build, converted) = (raftduck_duckdb::library_version(), conversions.last(physical, key).0);
         let sql = expression.map_or("", ExpressionColumn::sql);
-        let signature = xxh3_64(format!("{build} {revised} {columns:?} {kinds:?}{sql}").as_bytes());
+        let signature = xxh3_64(format!("{build} {converted} {columns:?} {kinds:?}{sql}").as_bytes());
         let id = IndexId { table: physical.id, signature };
         Some(Self { id, key: key.to_vec(), columns, expression: expression.cloned() })
     }
@@ -66,6 +74,8 @@ impl Index {
 pub(crate) struct Indexes {
     folder: PathBuf,
     pub wanted: Mutex<Arc<IndexKeys>>,
+    /// Remembered, since each query asks for its tables' indexes.
+    conversions: Mutex<BTreeMap<TableId, Arc<Conversions>>>,
     /// Only the apply thread changes it.
     built: Mutex<BTreeMap<(IndexId, PartitionId), Arc<Segments>>>,
 }
@@ -83,7 +93,7 @@ impl Indexes {
                 None => remove(&path)?,
             }
         }
-        Ok(Self { folder, wanted: Mutex::default(), built: Mutex::new(built) })
+        Ok(Self { folder, wanted: Mutex::default(), conversions: Mutex::default(), built: Mutex::new(built) })
     }
 
     /// Those that a physical table with these expressions should have.
@@ -91,8 +101,23 @@ impl Indexes {
         let wanted = Arc::clone(&self.wanted.lock());
         let keys = wanted.get(&physical.id).into_iter().flat_map(|indexes| &indexes.keys);
         let texts = expressions.0.iter().filter(|column| !column.is_json());
-        let of_texts = texts.filter_map(|column| Index::of(physical, &[column.source()?], Some(column)));
-        keys.filter_map(|key| Index::of(physical, key, None)).chain(of_texts).collect()
+        let of = |key: &[ColumnId], expression: Option<&ExpressionColumn>| {
+            Index::of(physical, &self.conversions_of(physical, &wanted), key, expression)
+        };
+        let of_texts = texts.filter_map(|column| of(&[column.source()?], Some(column)));
+        keys.filter_map(|key| of(key, None)).chain(of_texts).collect()
+    }
+
+    fn conversions_of(&self, physical: &Table, wanted: &IndexKeys) -> Arc<Conversions> {
+        let known = self.conversions.lock().get(&physical.id).cloned().unwrap_or_default();
+        if known.covers(physical) {
+            return known;
+        }
+        let extended = Arc::new(known.extended(physical));
+        let mut all = self.conversions.lock();
+        all.retain(|table, _| wanted.contains_key(table));
+        all.insert(physical.id, Arc::clone(&extended));
+        extended
     }
 
     pub(crate) fn get(&self, id: IndexId, part: PartitionId) -> Arc<Segments> {
@@ -139,5 +164,46 @@ fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.and_then(|()| File::open(path.parent().unwrap_or(path))?.sync_all()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_model::table::{ColumnChange, Conversion};
+    use raftduck_model::{Column, ColumnType, Distribution, SchemaVersion};
+
+    use super::*;
+
+    #[test]
+    fn an_index_is_another_only_after_its_column_was_converted() {
+        let folder = tempfile::tempdir().unwrap();
+        let [running, restarted] = [(); 2].map(|()| Indexes::open(folder.path(), &BTreeMap::new()).unwrap());
+        let id = |indexes: &Indexes, table: &Table| {
+            Index::of(table, &indexes.conversions_of(table, &IndexKeys::default()), &[ColumnId(2)], None).unwrap().id
+        };
+        let retype = |kind| ColumnChange::SetType { kind, conversion: Conversion::Cast };
+        let using =
+            |sql: &str| ColumnChange::SetType { kind: ColumnType::BigInt, conversion: Conversion::Using(sql.into()) };
+        let columns = Vec::from(["p", "a", "k"].map(|name| Column::new(name, ColumnType::BigInt)));
+        let (version, distribution) = (SchemaVersion(1), Distribution::Hash(0));
+        let mut table = Table { name: "t".into(), version, columns, distribution, ..Table::default() };
+        let mut seen = vec![(table.clone(), id(&running, &table))];
+        for (column, change, is_kept) in [
+            ("a", using("k + 1"), true),
+            ("k", using("k + 1"), false),
+            ("a", retype(ColumnType::Varchar), true),
+            ("a", ColumnChange::Drop, true),
+            ("k", ColumnChange::Rename { to: "a b".into() }, true),
+            ("a b", retype(ColumnType::Double), false),
+            ("a b", retype(ColumnType::BigInt), false),
+        ] {
+            table = table.with_change(column, change).unwrap();
+            let new = id(&running, &table);
+            assert_eq!(seen.iter().any(|(_, old)| *old == new), is_kept, "version {}", table.version.0);
+            seen.push((table.clone(), new));
+        }
+        for (table, expected) in seen.iter().rev() {
+            assert_eq!(id(&restarted, table), *expected);
+        }
     }
 }
