@@ -17,9 +17,9 @@ use raftduck_sql::ast::Visit;
 use raftduck_sql::materialized::{Coverage, table_with_row_ids};
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{
-    BuiltInNames, Clock, Columns, Dialect, Environment, Resolution, StatementInfo, Tree, aggregates, bind, check,
-    has_early_subqueries, keep_limits, keys, name, resolve, storage_path, truncates_to_hours, unnamed_expressions,
-    without_states,
+    BuiltInNames, Clock, Columns, Dialect, Environment, HeapBytes, Resolution, StatementInfo, Tree, aggregates, bind,
+    check, has_early_subqueries, keep_limits, keys, name, resolve, storage_path, truncates_to_hours,
+    unnamed_expressions, without_states,
 };
 
 use crate::cache::MemorySize;
@@ -94,9 +94,8 @@ impl Parsed {
 
 impl MemorySize for Parsed {
     fn bytes(&self) -> usize {
-        // The names in the facts also occur in the text or in the catalog, so this size is enough.
-        let facts = format!("{:?}", (&self.facts, &self.resolution)).len();
-        self.tree.iter().chain(&self.text).map(String::len).sum::<usize>() + facts
+        let texts = self.tree.heap_bytes() + self.text.heap_bytes();
+        size_of::<Self>() + self.facts.heap_bytes() + self.resolution.heap_bytes() + texts
     }
 }
 
