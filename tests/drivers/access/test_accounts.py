@@ -116,6 +116,9 @@ def test_listings(cluster, new_user):
         "SELECT relname, pg_get_userbyid(grantee), privilege_type FROM pg_class, aclexplode(relacl)": [
             "listed|ann|SELECT"
         ],
+        "SELECT relname, privilege_type, pg_get_userbyid(grantee) "
+        "FROM (SELECT relname, (aclexplode(relacl)).* FROM pg_class) AS entries": ["listed|SELECT|ann"],
+        """SELECT (jsonb_each_text('{"a": "x"}')).*, (jsonb_each('{"b": 1}')).*""": ["key|value", "a|x|b|1"],
         "SHOW GRANTS FOR ann": ["ann|table|listed|b|UPDATE"],
     }.items():
         shown = call(PROGRAMS / "psql", "-XAc", command, cluster.server.url())

@@ -219,3 +219,13 @@ CREATE MACRO "cume_dist asc"($value, $x) RETURNS float
 AS (1 + count(nullif(_pg_after($x, $value), true)) $clauses) / (1 + count(*) $clauses);
 CREATE MACRO "cume_dist desc"($value, $x) RETURNS float
 AS (1 + count(nullif(_pg_before($x, $value), true)) $clauses) / (1 + count(*) $clauses);
+
+-- In a select list, as in `(jsonb_each(x)).*`. FROM has definitions of its own.
+CREATE MACRO jsonb_each($json) AS unnest(list_transform(
+    list_zip(json_keys($json), json_extract($json, '$.*')::JSON[]),
+    lambda _pg_pair: {'key': _pg_pair[1], 'value': _pg_pair[2]}
+));
+CREATE MACRO json_each_text($json), jsonb_each_text($json) AS unnest(list_transform(
+    list_zip(json_keys($json), json_extract($json, '$.*')::JSON[]),
+    lambda _pg_pair: {'key': _pg_pair[1], 'value': _pg_jsonb_field(_pg_pair[2], '$')}
+));

@@ -7,6 +7,7 @@ mod columns;
 mod comparisons;
 mod constants;
 mod effects;
+mod fields;
 mod folding;
 mod guards;
 mod names;
@@ -239,6 +240,14 @@ impl<'r> Rewriter<'r, '_> {
                 _ if let Some(operation) = operations.pop_if(|operation| operation.terms.start == at) => {
                     taken = operation.terms.end;
                     self.operation(terms, operation)?;
+                }
+                Form::Group(_) | Form::Suffixed(_)
+                    if is_query
+                        && let [dot, star, ..] = after
+                        && dot.is(&["."])
+                        && star.is(&["*"]) =>
+                {
+                    taken = self.all_fields(term, star).map(|()| at + 3)?;
                 }
                 Form::Symbol(_) if let Some(text) = self.spelling(term) => self.replace(term.span(), text)?,
                 Form::Call(ref method) if follows(&["tablesample"]) => self.sample(term, method)?,

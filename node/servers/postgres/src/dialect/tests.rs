@@ -61,6 +61,18 @@ fn types_and_constants_mean_what_they_do_in_postgres() {
 }
 
 #[test]
+fn a_star_after_a_value_makes_columns_of_its_fields() {
+    for (text, expected) in [
+        ("SELECT a, (f(x)).*, t.* FROM t", "SELECT a, unnest(f(x)), t.* FROM t"),
+        ("SELECT (s).inner_row.* FROM t", "SELECT unnest((s).inner_row) FROM t"),
+        ("SELECT (unnest(l)).* FROM t", "SELECT unnest(l, max_depth := 2) FROM t"),
+    ] {
+        assert_eq!(sql(text), expected);
+    }
+    assert_eq!(sqlstate("SELECT (a::int[]).* FROM t"), Some("42809"));
+}
+
+#[test]
 fn errors_point_into_the_original() {
     let text = "SELECT 'é'::bytea, oops FROM pg_class";
     let translation = translate(text, Literals::Probe).unwrap();

@@ -183,6 +183,9 @@ impl<'a> Resolver<'a> {
             [] => Ok(Columns::default()),
             [star] if star.is(&["*"]) => it.star(None, &[]).map(|columns| it.in_order(star, columns)),
             [star, modifiers @ ..] if star.is(&["*"]) => it.star(None, modifiers),
+            [row, dot, star] if row.parts().is_empty() && dot.is(&["."]) && star.is(&["*"]) => {
+                it.expressions(std::slice::from_ref(row)).map(|()| Columns::open())
+            }
             [of, dot, star, modifiers @ ..]
                 if dot.is(&["."]) && star.is(&["*"]) && !modifiers.iter().any(|it| it.is(&["is"])) =>
             {
