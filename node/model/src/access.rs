@@ -24,7 +24,11 @@ pub use op::{AccessError, AccessOp, Attribute, Grants, MembershipOptions, RoleCh
 pub use policy::{Policy, RowTest};
 pub use privileges::Privileges;
 pub use rights::Rights;
-pub use role::{ADMIN, AUDITOR, ApiToken, Identity, MONITOR, Membership, PUBLIC, QUOTAS, READ, Role, Secret, WRITE};
+pub(crate) use role::is_data_role;
+pub use role::{
+    ADMIN, AUDITOR, ApiToken, Identity, MONITOR, Membership, PUBLIC, QUOTAS, READ, READ_ALL_DATA, Role, Secret, WRITE,
+    WRITE_ALL_DATA,
+};
 pub use securable::{Class, Securable};
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -92,6 +92,10 @@ pub enum Feature {
     Indexes,
     /// [`crate::Table::relaxations`].
     Relaxations,
+    /// [`crate::catalog::CatalogOp::SetInvoker`].
+    ViewOptions,
+    /// The roles [`crate::access::READ_ALL_DATA`] and [`crate::access::WRITE_ALL_DATA`].
+    DataRoles,
 }
 
 impl Feature {
@@ -132,6 +136,8 @@ impl Feature {
             | Self::AbortRecords
             | Self::HiddenSpans
             | Self::Indexes
+            | Self::ViewOptions
+            | Self::DataRoles
             | Self::Relaxations => 10,
         }
     }

@@ -152,3 +152,37 @@ def test_no_error_quotes_a_hidden_column(cluster, new_user):
 def test_a_dump_does_not_leave_rows_out(cluster, tmp_path):
     options = f"--url=http://127.0.0.1:{cluster.port}", "--token=token-of-a-line"
     pytest.raises(AssertionError, call, RAFTDUCK, "dump", tmp_path, *options).match("policies would leave rows out")
+
+
+def test_only_its_owner_changes_whose_policies_a_view_has(cluster, new_user):
+    ann, query = new_user("ann"), "SELECT count(*) FROM lent.switched"
+    cluster.sql("CREATE SCHEMA lent; CREATE VIEW lent.switched AS FROM notes; GRANT SELECT ON lent.switched TO ann")
+    cluster.sql("ALTER SCHEMA lent OWNER TO ann")
+    own, every = ann.postgres("SELECT count(*) FROM notes"), ann.postgres(query)
+    assert own != every
+    for change, expected in [
+        ("SET (security_invoker = true)", own),
+        ("RESET (security_barrier)", own),
+        ("RESET (security_invoker)", every),
+    ]:
+        pytest.raises(Denied, ann.postgres, f"ALTER VIEW lent.switched {change}")
+        cluster.sql(f"ALTER VIEW lent.switched {change}")
+        assert ann.postgres(query) == expected, change
+
+
+def test_the_data_roles_pass_policies_and_see_no_system_tables(cluster, new_user):
+    ann, bob = new_user("ann", "IN ROLE pg_read_all_data"), new_user("bob", "IN ROLE pg_write_all_data")
+    cluster.sql("""CREATE SCHEMA closed; CREATE TABLE closed.t (who text);
+        ALTER TABLE closed.t ENABLE ROW LEVEL SECURITY; CREATE POLICY few ON closed.t USING (who <> 'hidden');
+        INSERT INTO closed.t VALUES ('hidden')""")
+    bob.postgres("INSERT INTO closed.t VALUES ('bob')")
+    pytest.raises(Denied, bob.postgres, "INSERT INTO closed.t VALUES ('hidden')")
+    pytest.raises(Denied, bob.postgres, "FROM closed.t")
+    pytest.raises(Denied, bob.postgres, "TRUNCATE closed.t")
+    for protocol in PROTOCOLS:
+        assert getattr(ann, protocol)("FROM closed.t") == [("bob",)]
+    assert ann.postgres("SELECT has_table_privilege('pg_read_all_data', 'closed.t', 'SELECT')") == [(True,)]
+    pytest.raises(Denied, ann.postgres, "DELETE FROM closed.t")
+    pytest.raises(Denied, ann.postgres, "FROM raftduck.audit_log")
+    pytest.raises(Denied, ann.request, "GET /v1/kv/a")
+    pytest.raises((Denied, psycopg.errors.UndefinedTable), ann.postgres, "FROM raftduck.stores")

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use raftduck_cluster::audit::is_change;
 use raftduck_cluster::catalog::freshness::LEASE;
 use raftduck_cluster::control::Control;
-use raftduck_model::access::{Access, PUBLIC, Privileges, Rights, Securable};
+use raftduck_model::access::{Access, PUBLIC, Privileges, Rights, Securable, WRITE_ALL_DATA};
 use raftduck_query::Statement;
 use raftduck_request::caller::{Bearer, Role};
 use raftduck_request::problem::Problem;
@@ -111,7 +111,7 @@ impl Session {
             roles: rights.roles.iter().filter(|role| *role != PUBLIC).cloned().collect(),
             creates_roles: rights.is_admin() || is_user && access.creates_roles(&rights),
             loads: if is_user {
-                bearer.has_all_of(Role::Write) || access.acls.keys().any(takes_rows)
+                bearer.has_all_of(Role::Write) || rights.has_role(WRITE_ALL_DATA) || access.acls.keys().any(takes_rows)
             } else {
                 bearer.role > Role::Read
             },

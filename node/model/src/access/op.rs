@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::acl::Acl;
 use super::policy::Policy;
 use super::privileges::Privileges;
-use super::role::{ApiToken, Identity, Role, Secret};
+use super::role::{ApiToken, Identity, Role, Secret, is_data_role};
 use super::securable::Securable;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -95,6 +95,23 @@ impl AccessOp {
             Self::Reassign { from, to } => vec![from, to],
             _ => Vec::new(),
         }
+    }
+
+    /// Whether it succeeds only because one of the roles of [`crate::Feature::DataRoles`] exists.
+    pub(crate) fn names_data_role(&self) -> bool {
+        let is_creator = |on: &Securable| matches!(on, Securable::Defaults { creator, .. } if is_data_role(creator));
+        let is_named = match self {
+            Self::GrantRole { role, .. }
+            | Self::RevokeRole { role, .. }
+            | Self::SetOwner { owner: role, .. }
+            | Self::Reassign { to: role, .. } => is_data_role(role),
+            Self::Grant(grants) | Self::Revoke { grants, .. } => {
+                !grants.on.is_empty() && grants.grantees.iter().any(|role| is_data_role(role))
+            }
+            Self::SetPolicy { policy: Some(policy), .. } => policy.roles.iter().any(|role| is_data_role(role)),
+            _ => false,
+        };
+        is_named || self.objects().iter().any(is_creator)
     }
 
     pub fn objects(&self) -> &[Securable] {

@@ -7,9 +7,9 @@ use super::Access;
 use super::op::AccessError;
 use super::policy::RowTest;
 use super::privileges::Privileges;
-use super::role::{ADMIN, MONITOR, Membership, PUBLIC, READ, WRITE};
-use super::securable::Securable;
-use crate::name::{DATABASE, NamePattern, QualifiedName};
+use super::role::{ADMIN, MONITOR, Membership, PUBLIC, READ, READ_ALL_DATA, WRITE, WRITE_ALL_DATA};
+use super::securable::{Class, Securable};
+use crate::name::{DATABASE, NamePattern, QualifiedName, SchemaName};
 
 const CATALOG_SCHEMAS: [&str; 3] = ["information_schema", "pg_catalog", "system"];
 /// The tables of the schema `raftduck` whose rows depend on who asks.
@@ -54,6 +54,26 @@ impl Rights {
         self.roles.contains(ADMIN)
     }
 
+    /// Whether [`READ_ALL_DATA`] or [`WRITE_ALL_DATA`] opens the schema, which [`Access::visible_names`] cannot list.
+    pub(crate) fn uses_as_data(&self, schema: &SchemaName) -> bool {
+        (self.roles.contains(READ_ALL_DATA) || self.roles.contains(WRITE_ALL_DATA))
+            && schema.is_permanent()
+            && !schema.is_system()
+    }
+
+    /// What those two roles give it. Unlike `read` and `write`, they have no keys, queues, sources or system tables.
+    fn of_data_roles(&self, on: &Securable) -> Privileges {
+        use Privileges as P;
+        let (reading, writing) = match on {
+            Securable::Schema(_) => (P::USAGE, P::USAGE),
+            Securable::Object { class: Class::Relation, .. } => (P::SELECT, P::ROWS - P::SELECT),
+            Securable::Object { class: Class::Sequence, .. } => (P::SELECT, P::UPDATE),
+            _ => return P::NONE,
+        };
+        let all = [(READ_ALL_DATA, reading), (WRITE_ALL_DATA, writing)];
+        all.into_iter().filter(|(role, _)| self.roles.contains(*role)).map(|(_, privileges)| privileges).collect()
+    }
+
     /// What it has without any grant.
     fn implied(&self, on: &Securable) -> Privileges {
         let name = on.qualified_name();
@@ -67,7 +87,8 @@ impl Rights {
         let writing = if let Securable::Source(_) = on { Privileges::NONE } else { Privileges::WRITE };
         let of_roles = [(WRITE, writing), (READ, reading)].into_iter().filter(|(role, _)| self.has_role(role));
         let matching = self.patterns.iter().filter(|(pattern, _)| name.as_ref().is_some_and(|it| pattern.matches(it)));
-        of_roles.map(|(_, privileges)| privileges).chain(matching.map(|(_, privileges)| *privileges)).collect()
+        let of_roles = of_roles.map(|(_, privileges)| privileges).chain([self.of_data_roles(on)]);
+        of_roles.chain(matching.map(|(_, privileges)| *privileges)).collect()
     }
 }
 

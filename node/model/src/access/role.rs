@@ -16,6 +16,10 @@ pub const READ: &str = "read";
 pub const MONITOR: &str = "monitor";
 /// Reads the audit log.
 pub const AUDITOR: &str = "auditor";
+/// PostgreSQL's role for reading all tables, views and sequences. From level 10 on, like the next.
+pub const READ_ALL_DATA: &str = "pg_read_all_data";
+/// PostgreSQL's role for changing them, which includes no reading.
+pub const WRITE_ALL_DATA: &str = "pg_write_all_data";
 /// Stands for all roles.
 pub const PUBLIC: &str = "public";
 
@@ -26,8 +30,15 @@ pub(super) static BUILT_IN: LazyLock<BTreeMap<String, Role>> = LazyLock::new(|| 
     let all: [(_, &[_]); 5] =
         [(ADMIN, &[WRITE, AUDITOR]), (WRITE, &[READ]), (READ, &[MONITOR]), (MONITOR, &[]), (AUDITOR, &[])];
     // The first id is the oid of PostgreSQL's first superuser.
-    all.into_iter().zip(10..).map(|((name, roles), id)| (name.to_owned(), Role::new(id, roles))).collect()
+    let own = all.into_iter().zip(10..).map(|((name, roles), id)| (name.to_owned(), Role::new(id, roles)));
+    // These have their oids too.
+    let of_data = [(READ_ALL_DATA, 6181), (WRITE_ALL_DATA, 6182)];
+    own.chain(of_data.map(|(name, id)| (name.to_owned(), Role::new(id, &[])))).collect()
 });
+
+pub(crate) fn is_data_role(name: &str) -> bool {
+    name == READ_ALL_DATA || name == WRITE_ALL_DATA
+}
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -69,3 +69,26 @@ fn a_new_role_gets_nothing_of_an_earlier_one_of_its_name() {
         assert!(!access.rights("bob").has_role("ann"));
     }
 }
+
+#[test]
+fn the_data_roles_have_the_rows_of_tables_and_nothing_else() {
+    use Privileges as P;
+
+    use crate::catalog::{QualifiedName, SchemaName, SearchPath};
+
+    let (access, name) = (Access::default(), QualifiedName::new("s", "t"));
+    let stored = QualifiedName::new(SchemaName::STORAGE, "t");
+    for (role, on_tables) in [(READ_ALL_DATA, P::SELECT), (WRITE_ALL_DATA, P::INSERT | P::UPDATE | P::DELETE)] {
+        let rights = access.rights(role);
+        assert!(!rights.bypasses_policies && !access.owns(&rights, &Securable::relation(&name)));
+        assert_eq!(access.privileges(&rights, &Securable::relation(&name), None), on_tables);
+        assert_eq!(access.privileges(&rights, &Securable::schema("s"), None), P::USAGE);
+        let others = [Securable::Keys, Securable::Queue, Securable::Source].map(|kind| kind("a".to_owned()));
+        for on in others.into_iter().chain([Securable::relation(&stored)]) {
+            assert_eq!(access.privileges(&rights, &on, None), P::NONE, "{on}");
+        }
+        let path = SearchPath { visible: access.visible_names(&rights), rights: rights.into(), ..Default::default() };
+        assert!(path.shows_name(&name) && path.shows(&name.schema));
+        assert!(!path.shows_name(&stored) && !path.shows_name(&QualifiedName::new("raftduck", "stores")));
+    }
+}

@@ -6,7 +6,7 @@ use super::alter::TableChange;
 use super::materialization::History;
 use super::object::{Definition, ObjectKind};
 use super::sequence::Sequence;
-use crate::access::AccessOp;
+use crate::access::{AccessOp, is_data_role};
 use crate::ids::{SchemaVersion, TableId};
 use crate::name::{QualifiedName, SchemaName};
 use crate::table::Table;
@@ -43,6 +43,11 @@ pub enum CatalogOp {
         name: QualifiedName,
         sequence: Sequence,
         restarts: bool,
+    },
+    /// Sets [`super::View::is_invoker`]. From level 10 on.
+    SetInvoker {
+        view: QualifiedName,
+        is_invoker: bool,
     },
     /// With `keep_until`, a table can be brought back until then.
     Drop {
@@ -133,6 +138,15 @@ impl CatalogOp {
             | Self::Drop { kind: ObjectKind::Table, name: table, .. }
             | Self::Rename { kind: ObjectKind::Table, name: table, .. } => Some(table.clone()),
             _ => self.redefined_table(),
+        }
+    }
+
+    /// Whether it needs [`crate::Feature::DataRoles`].
+    pub(crate) fn names_data_role(&self) -> bool {
+        match self {
+            Self::ActAs { role } => is_data_role(role),
+            Self::Access { change } => change.names_data_role(),
+            _ => false,
         }
     }
 

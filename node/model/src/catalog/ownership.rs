@@ -88,6 +88,10 @@ impl Catalog {
             {
                 return self.access.check_owner(actor, &Securable::schema(name));
             }
+            // The owner of its schema could otherwise read with the rights of the view's owner.
+            CatalogOp::SetInvoker { view, .. } if self.occupant(ObjectKind::View, view).is_some() => {
+                return self.access.check_owner(actor, &Securable::relation(view));
+            }
             CatalogOp::Undrop { name } => {
                 let dropped = self.dropped.iter().rfind(|dropped| dropped.table.qualified_name() == *name);
                 return dropped.map_or(Ok(()), |it| self.access.check_owner(actor, &Securable::Dropped(it.table.id)));

@@ -14,7 +14,7 @@ pub struct SearchPath {
     pub schemas: Vec<SchemaName>,
     /// The session's temporary schema, which need not exist.
     pub temporary: Option<SchemaName>,
-    /// If set, names that match none of these mean nothing.
+    /// If set, names that match none of these mean nothing, except in schemas that `rights` open as a whole.
     pub visible: Option<Arc<[NamePattern]>>,
     pub rights: Arc<Rights>,
     /// The settings on which policies depend.
@@ -42,7 +42,9 @@ impl SearchPath {
     /// Whether the session may know of an object with this name.
     pub fn shows_name(&self, name: &QualifiedName) -> bool {
         match &self.visible {
-            Some(visible) if !name.schema.is_temporary() => visible.iter().any(|pattern| pattern.matches(name)),
+            Some(visible) if !name.schema.is_temporary() => {
+                self.rights.uses_as_data(&name.schema) || visible.iter().any(|pattern| pattern.matches(name))
+            }
             _ => self.shows(&name.schema),
         }
     }
@@ -53,6 +55,7 @@ impl SearchPath {
             return self.temporary.as_ref() == Some(schema);
         }
         schema.is_main()
+            || self.rights.uses_as_data(schema)
             || self.visible.as_ref().is_none_or(|all| all.iter().any(|pattern| pattern.name.schema == *schema))
     }
 }

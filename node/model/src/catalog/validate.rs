@@ -39,6 +39,15 @@ impl Catalog {
         }
     }
 
+    /// The view of this name. Fails for a materialized one, which has other options.
+    pub fn plain_view(&self, name: &QualifiedName) -> Result<&super::Object, MetaError> {
+        let object = self.object(ObjectKind::View, name).ok_or_else(|| self.missing(ObjectKind::View, name))?;
+        if self.materialized_views().any(|view| view.object.id == object.id) {
+            return Err(MetaError::invalid(format!("{:?} is a materialized view, not a view", name.to_string())));
+        }
+        Ok(object)
+    }
+
     pub(super) fn check_object_count(&self) -> Result<(), MetaError> {
         let most = limits::OBJECTS;
         if self.schemas.len() + self.objects.len() < most {

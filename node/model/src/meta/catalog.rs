@@ -35,6 +35,8 @@ impl MetaCommand {
 fn later_feature(op: &CatalogOp) -> Option<Feature> {
     use TableChange::{AddConstraint, Declare, DropCheck, DropConstraint, SetOptions};
     match op {
+        _ if op.names_data_role() => Some(Feature::DataRoles),
+        CatalogOp::SetInvoker { .. } => Some(Feature::ViewOptions),
         CatalogOp::CreateTable { table, .. } => table.feature().filter(|it| it.level() > Feature::Catalog.level()),
         CatalogOp::AlterTable { change: SetOptions(changes), .. } => {
             changes.contains_key(HISTORY_OPTION).then_some(Feature::Transactions)

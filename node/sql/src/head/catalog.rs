@@ -18,6 +18,13 @@ pub enum CatalogStatement {
         existing: Existing,
         is_invoker: bool,
     },
+    /// SET or RESET of a view's options.
+    AlterView {
+        name: ObjectName,
+        if_exists: bool,
+        /// None if `security_invoker` is not among them.
+        is_invoker: Option<bool>,
+    },
     CreateMacro {
         name: ObjectName,
         definition: Macro,
@@ -133,7 +140,7 @@ impl CatalogStatement {
             Self::Drop { kind: ObjectKind::Type, .. } => "DROP TYPE",
             Self::DropSchema { .. } => "DROP SCHEMA",
             Self::Undrop { .. } => "UNDROP TABLE",
-            Self::Rename { kind: ObjectKind::View, .. } => "ALTER VIEW",
+            Self::AlterView { .. } | Self::Rename { kind: ObjectKind::View, .. } => "ALTER VIEW",
             Self::Rename { .. } | Self::Move { .. } => "ALTER TABLE",
             Self::Comment { .. } => "COMMENT",
         }
@@ -143,7 +150,7 @@ impl CatalogStatement {
 impl ParsedStatement {
     /// Whether it creates a temporary object, or changes an object that may be one.
     pub fn may_define_temporary(&self) -> bool {
-        use CatalogStatement::{Comment, CreateIndex, CreateMacro, CreateView, Drop, DropIndex, Rename};
+        use CatalogStatement::{AlterView, Comment, CreateIndex, CreateMacro, CreateView, Drop, DropIndex, Rename};
         match self {
             Self::CreateTable(CreateTable { name, .. })
             | Self::CreateTableAs(CreateTable { name, .. })
@@ -153,6 +160,7 @@ impl ParsedStatement {
                 name.schema.as_deref().is_some_and(|schema| SchemaName::from(schema).is_temporary_alias())
             }
             Self::Catalog(Drop { .. } | Rename { .. } | Comment { .. } | CreateIndex { .. } | DropIndex { .. })
+            | Self::Catalog(AlterView { .. })
             | Self::AlterTable(_) => true,
             _ => false,
         }
@@ -202,12 +210,12 @@ impl Parser<'_> {
         Ok(items)
     }
 
-    /// Parses the rest of an ALTER if it changes the name of a table or view. Otherwise, reads nothing.
+    /// Parses the rest of an ALTER if it changes a relation's name or a view's options. Otherwise, reads nothing.
     pub(super) fn alter_name(&mut self) -> Result<Option<ParsedStatement>, HeadError> {
         if let Some(statement) = self.alter_other()? {
             return self.end(statement.into()).map(Some);
         }
-        let at = self.at;
+        let (at, is_view) = (self.at, self.is("VIEW"));
         if let Some(kind) = self.object_kind().filter(|kind| kind.is_relation()) {
             let if_exists = self.take_words(&["IF", "EXISTS"]);
             let name = self.table_name()?;
@@ -215,6 +223,11 @@ impl Parser<'_> {
                 let to = self.name("the new name")?;
                 let cascade = kind == ObjectKind::Table && self.take("CASCADE");
                 return self.end(CatalogStatement::Rename { kind, name, to, if_exists, cascade }.into()).map(Some);
+            }
+            let (sets, has_list) = (self.is("SET"), self.next_token().is_some_and(|token| token.is_symbol('(')));
+            if is_view && has_list && (self.take("SET") || self.take("RESET")) {
+                let is_invoker = self.view_options(sets)?;
+                return self.end(CatalogStatement::AlterView { name, if_exists, is_invoker }.into()).map(Some);
             }
             if kind == ObjectKind::View {
                 return Err(self.refuse("this change of a view", "use CREATE OR REPLACE [MATERIALIZED] VIEW"));

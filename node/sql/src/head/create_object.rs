@@ -63,25 +63,6 @@ impl Parser<'_> {
         }
     }
 
-    /// Returns `security_invoker`. Every view is a `security_barrier` where that matters.
-    fn view_options(&mut self) -> Result<bool, HeadError> {
-        self.expect_symbol('(', "(")?;
-        let options = self.comma_separated(|it| {
-            let is_invoker = it.take("security_invoker");
-            if !is_invoker && !it.take("security_barrier") {
-                return Err(it.refuse("a view with options", "leave out all but security_invoker"));
-            }
-            if !it.take_symbol('=') {
-                return Ok(is_invoker);
-            }
-            let value = it.peek().and_then(|token| token.name_or_text()).unwrap_or_default().to_ascii_lowercase();
-            let is_on = ["false", "off", "true", "on"].iter().position(|known| *known == value).map(|at| at > 1);
-            let is_on = is_on.ok_or(it.syntax_error("true or false"))?;
-            it.skip("true or false").map(|()| is_invoker && is_on)
-        })?;
-        self.expect_symbol(')', "a closing bracket").map(|()| options.contains(&true))
-    }
-
     /// Parses the rest of a CREATE after its modifiers, if it is of one of this module's kinds.
     pub(super) fn create_object(&mut self, modifiers: Modifiers) -> Result<Option<ParsedStatement>, HeadError> {
         let statement = if !modifiers.is_temporary && self.take("SCHEMA") {
@@ -89,7 +70,7 @@ impl Parser<'_> {
             CatalogStatement::CreateSchema { name: self.schema_name()?, existing }
         } else if self.take("VIEW") {
             let ((name, existing), aliases) = (self.new_name(modifiers)?, self.column_aliases()?);
-            let is_invoker = self.take("WITH") && self.view_options()?;
+            let is_invoker = self.take("WITH") && self.view_options(true)?.unwrap_or(false);
             self.expect_word("AS")?;
             if !self.is_query() && !self.is("DESCRIBE") && !self.is("SUMMARIZE") {
                 return Err(self.syntax_error("a query"));

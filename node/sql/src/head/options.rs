@@ -1,4 +1,4 @@
-//! Parses the options of a table.
+//! Parses the options of a table or view.
 
 use raftduck_model::table_options::{OPTION_NAMES, OptionChanges};
 
@@ -40,6 +40,35 @@ impl Parser<'_> {
         self.at += 1;
         changes.insert(name.to_owned(), has_value.then(|| self.option_value()).transpose()?);
         Ok(())
+    }
+
+    /// Returns `security_invoker`, if the list has it. Every view is a `security_barrier` where that matters.
+    pub(super) fn view_options(&mut self, sets: bool) -> Result<Option<bool>, HeadError> {
+        let mut is_invoker = None;
+        self.option_list(|it| {
+            if it.is("security_invoker") && is_invoker.is_some() {
+                return Err(it.syntax_error("each option only once"));
+            }
+            let is_meant = it.take("security_invoker");
+            if !is_meant && !it.take("security_barrier") {
+                return Err(it.refuse("a view with options", "leave out all but security_invoker"));
+            }
+            let is_on = sets && (!it.take_symbol('=') || it.switch_value()?);
+            is_invoker = is_meant.then_some(is_on).or(is_invoker);
+            Ok(())
+        })?;
+        Ok(is_invoker)
+    }
+
+    fn switch_value(&mut self) -> Result<bool, HeadError> {
+        let value = self.peek().map(|token| token.name_or_text().unwrap_or_else(|| token.text.to_owned()));
+        let is_on = match value.unwrap_or_default().to_ascii_lowercase().as_str() {
+            "true" | "on" | "yes" | "1" => true,
+            "false" | "off" | "no" | "0" => false,
+            _ => return Err(self.syntax_error("true or false")),
+        };
+        self.at += 1;
+        Ok(is_on)
     }
 
     pub(super) fn option_value(&mut self) -> Result<String, HeadError> {

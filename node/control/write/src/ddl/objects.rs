@@ -101,6 +101,15 @@ impl Planner<'_> {
                 let (name, view) = new_view(work, &name, aliases, sql).await?;
                 creation(work, meta, name, Definition::View(View { is_invoker, ..view }), existing)?
             }
+            CatalogStatement::AlterView { name, if_exists, is_invoker } => {
+                let (kind, view) = self.existing(ObjectKind::View, &name)?;
+                self.authorize_code(&view, "alter permanent views")?;
+                if if_exists && meta.occupant(kind, &view).is_none() {
+                    return Ok(Vec::new());
+                }
+                meta.plain_view(&view)?;
+                Vec::from_iter(is_invoker.map(|is_invoker| CatalogOp::SetInvoker { view, is_invoker }))
+            }
             CatalogStatement::CreateMacro { name, definition, existing } => {
                 let name = self.name_for_code(&name).await?;
                 let kind = if definition.is_table { ObjectKind::TableMacro } else { ObjectKind::Macro };
@@ -209,18 +218,20 @@ impl Planner<'_> {
         })
     }
 
-    /// The name of a new view or macro. A token cannot own it, so a permanent one would run with all rights.
+    /// The name of a new view or macro.
     async fn name_for_code(&self, name: &ObjectName) -> Result<QualifiedName, StatementError> {
         let name = self.work.new_name(name).await?;
-        if !name.schema.is_temporary() && self.work.asked.call.bearer.acting.is_none() {
-            self.work
-                .asked
-                .call
-                .bearer
-                .check_unlimited(Role::Admin, "create permanent views and macros")
-                .map_err(StatementError::Forbidden)?;
-        }
+        self.authorize_code(&name, "create permanent views and macros")?;
         Ok(name)
+    }
+
+    /// A token cannot own a view or macro, so a permanent one would run with all rights.
+    fn authorize_code(&self, name: &QualifiedName, what: &str) -> Result<(), StatementError> {
+        let bearer = &self.work.asked.call.bearer;
+        if name.schema.is_temporary() || bearer.acting.is_some() {
+            return Ok(());
+        }
+        bearer.check_unlimited(Role::Admin, what).map_err(StatementError::Forbidden)
     }
 
     /// The definition with the schemas that its names mean to this session.

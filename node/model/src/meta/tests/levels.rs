@@ -100,3 +100,23 @@ fn history_begins_with_its_level() {
     meta.apply(meta.command(ops).unwrap()).unwrap();
     assert_eq!(meta.table("t").unwrap().history_time().as_secs(), 86_400);
 }
+
+#[test]
+fn data_roles_and_options_of_views_wait_for_their_level() {
+    use crate::access::{AccessOp, READ_ALL_DATA};
+    use crate::catalog::{CatalogOp, QualifiedName};
+
+    let create = CatalogOp::from(AccessOp::CreateRole { name: "ann".to_owned(), id: 1 });
+    let (role, member) = (READ_ALL_DATA.to_owned(), "ann".to_owned());
+    let grant = CatalogOp::from(AccessOp::GrantRole { role, member, options: Default::default() });
+    let set = CatalogOp::SetInvoker { view: QualifiedName::main("v"), is_invoker: true };
+    let (mut meta, refusal) = (Meta { level: 9, ..cluster() }, MetaError::LevelTooLow { needed: 10, cluster: 9 });
+    for op in [set, grant.clone()] {
+        assert_eq!(meta.command(vec![op]).unwrap_err(), refusal);
+    }
+    // As a gateway of an older release would send it.
+    let command = MetaCommand::ChangeCatalog { ops: vec![create, grant] };
+    assert_eq!(meta.apply(command.clone()), Err(refusal));
+    meta.level = 10;
+    meta.apply(command).unwrap();
+}

@@ -82,6 +82,7 @@ fn names_of(catalog: &Catalog, op: &CatalogOp) -> Vec<QualifiedName> {
         CatalogOp::Create { name, .. }
         | CatalogOp::Drop { name, .. }
         | CatalogOp::Undrop { name }
+        | CatalogOp::SetInvoker { view: name, .. }
         | CatalogOp::Comment {
             on: CommentTarget::Object { name, .. } | CommentTarget::Column { relation: name, .. },
             ..

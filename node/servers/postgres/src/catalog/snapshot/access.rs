@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftduck_model::access::{ADMIN, Acl, Class, PUBLIC, Privileges, READ, Role, Securable, WRITE};
+use raftduck_model::access::{
+    ADMIN, Acl, Class, PUBLIC, Privileges, READ, READ_ALL_DATA, Role, Securable, WRITE, WRITE_ALL_DATA,
+};
 use serde_json::{Value, json};
 
 use super::Snapshot;
@@ -90,7 +92,7 @@ impl Snapshot<'_> {
         let (access, mut all) = (&self.catalog.access, BTreeMap::<String, String>::new());
         let others = self.schemas().map(|(id, name)| (id, Securable::schema(name), None));
         let objects = self.relations().map(|relation| (relation.oid, relation.securable.clone(), Some(relation)));
-        let built_in = [READ, WRITE].map(|name| access.rights(name));
+        let built_in = [READ, WRITE, READ_ALL_DATA, WRITE_ALL_DATA].map(|name| access.rights(name));
         for (id, on, relation) in objects.chain(others).chain([(DATABASE_OID, Securable::Database, None)]) {
             let mut add =
                 |column: &str, holder: &dyn std::fmt::Display, privileges: Privileges, grantable: Privileges| {
