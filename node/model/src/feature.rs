@@ -92,6 +92,8 @@ pub enum Feature {
     Indexes,
     /// [`crate::Table::relaxations`].
     Relaxations,
+    /// The option `ignore_unknown` in a source's definition.
+    IgnoreUnknown,
     /// [`crate::catalog::CatalogOp::SetInvoker`].
     ViewOptions,
     /// The roles [`crate::access::READ_ALL_DATA`] and [`crate::access::WRITE_ALL_DATA`].
@@ -138,7 +140,8 @@ impl Feature {
             | Self::Indexes
             | Self::ViewOptions
             | Self::DataRoles
-            | Self::Relaxations => 10,
+            | Self::Relaxations
+            | Self::IgnoreUnknown => 10,
         }
     }
 
