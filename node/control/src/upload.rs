@@ -79,6 +79,10 @@ impl Upload<'_> {
     pub fn to_table<'a>(&'a self, name: &'a str, options: &'a Options) -> BoxFuture<'a, Result<RowsAnswer, Problem>> {
         Box::pin(async move {
             let written = async {
+                if options.evolve && self.body.ignores_unknown() {
+                    let detail = "evolve adds the columns that ignore_unknown leaves out: set only one of them";
+                    return Err(Problem::new(Code::BadRequest, detail));
+                }
                 let within = self.transaction(options).await?;
                 let control = &self.session.acting().within(within.clone());
                 let write = || self.write_with(within.as_ref(), name, options, || self.target(control, name, options));
@@ -191,7 +195,12 @@ impl Upload<'_> {
             let statements = &session.gateway().statements;
             Ok(path.write_rows(control, statements, write, on_conflict.into(), &read).await?.0)
         };
-        let answer = catalog::with_current_catalog(control, deadline, false, staleness, write).await?;
+        // No error would show that another gateway has just added a column, whose values would be lost.
+        let is_fresh = self.body.ignores_unknown();
+        if is_fresh {
+            catalog::newest_view(control, deadline).await?;
+        }
+        let answer = catalog::with_current_catalog(control, deadline, is_fresh, staleness, write).await?;
         Ok(RowsAnswer { notes: notes.into_inner(), ..answer })
     }
 

@@ -66,6 +66,10 @@ impl Body {
         Ok(Self::exact(Format::Arrow, stream.into(), ReadOptions::default()))
     }
 
+    pub fn ignores_unknown(&self) -> bool {
+        self.options.ignores_unknown()
+    }
+
     pub fn size(&self) -> usize {
         self.files.iter().map(|file| file.input.size() as usize).sum()
     }
@@ -104,6 +108,12 @@ impl Body {
         let by = |plan: &Plan| Ok((self.read_by(plan, table, message_bytes, room)?, plan.notes.clone()));
         let (file, format) = match (self.planned.get(), self.files.as_slice(), self.format) {
             (Some(plan), ..) => return by(plan),
+            // An object around the rows would be accepted as one row without values.
+            (None, [file], Some(Format::Json))
+                if self.detects && self.options.ignores_unknown() && !is_array(&file.input.bytes()?) =>
+            {
+                return by(&self.plan(Some(table), false)?);
+            }
             // JSON that the table accepts as it is has no other meaning.
             (None, [file], Some(format)) if !self.detects || format != Format::Csv => (file, format),
             _ => return by(&self.plan(Some(table), false)?),
@@ -152,6 +162,10 @@ impl Body {
         }
         concat_batches(&draft::schema(table), &batches).map_err(|error| IngestError::File(error.to_string()))
     }
+}
+
+fn is_array(json: &[u8]) -> bool {
+    json.trim_ascii_start().starts_with(b"[")
 }
 
 /// Adds which file of an archive is at fault.

@@ -124,6 +124,8 @@ options! {
         skip_headers,
         /// Refuses numbers that would lose a digit in their column, such as `01067`.
         lossless,
+        /// Leaves out the columns that the table lacks, and the fields that its STRUCTs lack.
+        ignore_unknown,
     }
     lists {
         /// A text that means NULL in every column; may be repeated.
@@ -139,6 +141,13 @@ options! {
         /// The value of a column that the file does not have, as in `year=2026`; may be repeated.
         set: Pair = "COLUMN=VALUE",
     }
+}
+
+/// What becomes of a column that the table lacks, or of a field that a STRUCT lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum UnknownFields {
+    Refused,
+    Ignored,
 }
 
 fn parsed<T: std::str::FromStr<Err: std::fmt::Display>>(name: &str, text: &str) -> Result<T, IngestError> {
@@ -161,6 +170,14 @@ impl ReadOptions {
             return None;
         }
         Some(self.rename.iter().find(|pair| pair.name.eq_ignore_ascii_case(name)).map_or(name, |pair| &pair.value))
+    }
+
+    pub(crate) fn ignores_unknown(&self) -> bool {
+        self.ignore_unknown == Some(true)
+    }
+
+    pub(crate) fn unknown_fields(&self) -> UnknownFields {
+        if self.ignores_unknown() { UnknownFields::Ignored } else { UnknownFields::Refused }
     }
 
     pub(crate) fn given_types(&self) -> impl Iterator<Item = &(String, raftduck_model::ColumnType)> {

@@ -2,6 +2,7 @@
 
 mod archives;
 mod dialects;
+mod unknown;
 mod values;
 
 use std::sync::Arc;

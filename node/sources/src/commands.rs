@@ -177,8 +177,7 @@ async fn verify(client: &Client, source: &TaskRow, repairs: bool) -> Result<(), 
 
 /// A gateway of an earlier release would stop the source at an option that it does not know.
 fn check_level(session: &Session, options: &Options) -> Result<(), Problem> {
-    // Any feature of level 10 shows that none is left.
-    let is_known = session.gateway().control.view().meta.has(Feature::Relaxations);
+    let is_known = session.gateway().control.view().meta.has(Feature::IgnoreUnknown);
     if is_known || options.all("ignore_unknown").next().is_none() {
         return Ok(());
     }

@@ -10,8 +10,7 @@ use crate::error::{Error, Result};
 
 const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The options that are not about how records or files are read.
-const OWN_OPTIONS: [&str; 6] =
-    ["ignore_unknown", "key_format", "on_error", "poll_interval", "text_column", "verify_interval"];
+const OWN_OPTIONS: [&str; 5] = ["key_format", "on_error", "poll_interval", "text_column", "verify_interval"];
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Definition {
@@ -105,12 +104,6 @@ impl Options {
         self.all("on_error").last() == Some("skip")
     }
 
-    pub(crate) fn ignores_unknown(&self) -> bool {
-        self.all("ignore_unknown")
-            .last()
-            .is_some_and(|text| matches!(ReadOptions::switch("ignore_unknown", text), Ok(true)))
-    }
-
     pub(crate) fn poll_interval(&self) -> Result<Duration> {
         let Some(text) = self.all("poll_interval").last() else { return Ok(DEFAULT_POLL_INTERVAL) };
         let interval = text.parse::<SignedDuration>().ok().filter(|it| (1..=86_400).contains(&it.as_secs()));
@@ -153,8 +146,7 @@ impl Definition {
                 ("ignore_unknown", Upstream::Kafka(topic)) if topic.select.is_some() => {
                     return Err(Error::fatal("a SELECT needs no ignore_unknown: it chooses the fields"));
                 }
-                ("ignore_unknown", Upstream::Kafka(_)) => _ = ReadOptions::switch(name, value).map_err(Error::fatal)?,
-                ("ignore_unknown" | "key_format" | "poll_interval" | "text_column" | "verify_interval", _)
+                ("key_format" | "poll_interval" | "text_column" | "verify_interval", _)
                 | (_, Upstream::Postgres(_)) => {
                     return Err(Error::Fatal(format!("a source from {} has no option {name}", self.upstream.kind())));
                 }

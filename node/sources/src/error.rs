@@ -53,9 +53,9 @@ impl From<Problem> for Error {
         let detail = problem.body().detail.clone();
         match problem.code() {
             _ if problem.sqlstate() == "55P03" => Self::Locked(detail),
-            NoSuchColumn => {
-                Self::Invalid(format!("{detail}; add the column, or ALTER SOURCE … SET (exclude = 'NAME')"))
-            }
+            NoSuchColumn => Self::Invalid(format!(
+                "{detail}; add the column, or ALTER SOURCE … SET (exclude = 'NAME') or SET (ignore_unknown = true)"
+            )),
             AmbiguousFile | BadBody | BadStatement | BadValue | DuplicateKey | TooLarge | UnsupportedMediaType => {
                 Self::Invalid(detail)
             }

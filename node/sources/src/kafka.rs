@@ -13,7 +13,6 @@ mod placeholder;
 mod protobuf;
 mod registry;
 mod scram;
-mod unknown;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -51,6 +51,9 @@ async fn rows_go_through_files_only_where_a_token_may_put_them() -> Result<()> {
         assert_eq!(admin.execute(&format!("COPY source TO {to}"), &[]).await?, 9000, "{to}");
         assert_eq!(admin.execute(&format!("COPY t FROM '{from}'"), &[]).await?, 9000, "{from}");
         assert_eq!(count(&admin, "(FROM source INTERSECT SELECT n, k, l FROM t)").await?, 9000, "{from}");
+        admin.batch_execute("CREATE OR REPLACE TABLE narrow (n BIGINT)").await?;
+        admin.batch_execute(&format!("COPY narrow FROM '{from}' (IGNORE_UNKNOWN)")).await?;
+        assert_eq!(count(&admin, "(SELECT n FROM source INTERSECT FROM narrow)").await?, 9000, "{from}");
     }
     assert!(lake.join("hive/k=a%2Fb%3D%25/data_0.parquet").is_file());
 

@@ -105,6 +105,11 @@ fn unwrap(outline: &Outline, is_huge: bool, request: Request<'_>, found: &mut De
         [path, ..] if !has_rows => {
             found.notes.push(format!("the object is one row; `json_path={path}` loads the rows in that field instead"));
         }
+        // The table refuses neither reading, so the wrong one would lose values silently.
+        [path] if !is_huge && request.options.ignores_unknown() && others.iter().any(is_column) => {
+            let detail = format!("the object may be one row, or have the rows in {path:?}");
+            return Err(IngestError::ambiguous(detail, "json_path", [path.as_str(), "."]));
+        }
         [path] => {
             found.notes.push(format!("the rows are those at `json_path={path}`; any other fields are not loaded"));
             found.options.json_path = Some(path.clone());

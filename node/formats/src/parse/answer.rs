@@ -9,7 +9,7 @@ use serde::de::{Deserializer, IgnoredAny, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::arrow_types::stated_type;
-use super::{IngestError, RowSink, json, text};
+use super::{EXCLUDED, IngestError, RowSink, json, text};
 use crate::names::distinct;
 
 /// The answer's columns and rows. Its other fields are not needed.
@@ -81,6 +81,9 @@ impl QueryResult<'_> {
         }
         let names = distinct(self.columns.iter().map(|column| column.name.as_ref()));
         let places = names.iter().map(|name| sink.place(name, 0)).collect::<Result<Vec<_>, _>>()?;
+        if places.iter().all(|place| *place == EXCLUDED) {
+            sink.only(|_| false)?;
+        }
         let mut failure = None;
         let read = json::each_value(self.rows.get(), |cells| {
             read_row(cells, &places, sink).map_err(|error| {

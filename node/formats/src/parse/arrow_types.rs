@@ -18,13 +18,14 @@ use super::cell::Cell;
 use super::column::Column;
 use super::interval::is_representable;
 use super::{ROWS_BYTES, rows};
+use crate::options::UnknownFields;
 
 /// Whether a column accepts values of an Arrow type: the same kind of value in any width, unit or encoding, and any
 /// text that would also be accepted in JSON.
-pub(crate) fn fits(from: &DataType, kind: &ColumnType) -> bool {
+pub(crate) fn fits(from: &DataType, kind: &ColumnType, unknown: UnknownFields) -> bool {
     match (kind, from) {
         (_, DataType::Null) => true,
-        (_, DataType::Dictionary(_, value)) => !value.is_nested() && fits(value, kind),
+        (_, DataType::Dictionary(_, value)) => !value.is_nested() && fits(value, kind, unknown),
         (_, from) if is_text(from) => true,
         (ColumnType::Boolean, from) => *from == DataType::Boolean,
         (ColumnType::Float | ColumnType::Double | ColumnType::Decimal { .. }, from) => is_number(from),
@@ -44,13 +45,13 @@ pub(crate) fn fits(from: &DataType, kind: &ColumnType) -> bool {
             | DataType::LargeList(field)
             | DataType::FixedSizeList(field, _)
             | DataType::Map(field, _),
-        ) => item_type(kind).is_some_and(|item| fits(field.data_type(), &item)),
+        ) => item_type(kind).is_some_and(|item| fits(field.data_type(), &item, unknown)),
         (ColumnType::Struct(kinds), DataType::Struct(fields)) => {
             let mut names = HashSet::new();
             fields.iter().all(|field| {
                 let known = kinds.iter().find(|(name, _)| name.eq_ignore_ascii_case(field.name()));
-                names.insert(field.name().to_ascii_lowercase())
-                    && known.is_some_and(|(_, kind)| fits(field.data_type(), kind))
+                let Some((_, kind)) = known else { return unknown == UnknownFields::Ignored };
+                names.insert(field.name().to_ascii_lowercase()) && fits(field.data_type(), kind, unknown)
             })
         }
         (kind, from) => kind.is_integer() && is_number(from),
@@ -58,19 +59,23 @@ pub(crate) fn fits(from: &DataType, kind: &ColumnType) -> bool {
 }
 
 /// Like [`fits`], but parts without values may have any type, since programs have to guess theirs.
-pub(super) fn values_fit(array: &ArrayRef, kind: &ColumnType) -> bool {
-    if has_no_values(array) || fits(array.data_type(), kind) {
+pub(super) fn values_fit(array: &ArrayRef, kind: &ColumnType, unknown: UnknownFields) -> bool {
+    if has_no_values(array) || fits(array.data_type(), kind, unknown) {
         return true;
     }
     if let (ColumnType::Struct(kinds), Some(rows)) = (kind, array.as_struct_opt()) {
         let mut names = HashSet::new();
         return rows.fields().iter().zip(rows.columns()).all(|(field, values)| {
             let known = kinds.iter().find(|(name, _)| name.eq_ignore_ascii_case(field.name()));
+            if known.is_none() && unknown == UnknownFields::Ignored {
+                return true;
+            }
             names.insert(field.name().to_ascii_lowercase())
-                && known.map_or_else(|| has_no_values(values), |(_, kind)| values_fit(values, kind))
+                && known.map_or_else(|| has_no_values(values), |(_, kind)| values_fit(values, kind, unknown))
         });
     }
-    item_type(kind).is_some_and(|item| arrow_schema::to_list(array).is_ok_and(|list| values_fit(list.values(), &item)))
+    item_type(kind)
+        .is_some_and(|item| arrow_schema::to_list(array).is_ok_and(|list| values_fit(list.values(), &item, unknown)))
 }
 
 fn has_no_values(array: &ArrayRef) -> bool {
@@ -131,7 +136,7 @@ pub(super) fn stated_type(text: &str) -> Option<ColumnType> {
 pub(crate) fn column_type(field: &Field) -> Option<ColumnType> {
     // The Arrow results of this gateway contain the original column types.
     let said = field.metadata().get(TYPE_KEY).and_then(|kind| stated_type(kind));
-    if let Some(kind) = said.filter(|kind| fits(field.data_type(), kind)) {
+    if let Some(kind) = said.filter(|kind| fits(field.data_type(), kind, UnknownFields::Refused)) {
         return Some(kind);
     }
     Some(match field.data_type() {
@@ -232,25 +237,29 @@ fn lengths(values: &ArrayRef) -> Vec<usize> {
 }
 
 /// Converts an array to its column's type. The error does not name the row.
-pub(super) fn converted(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef, ArrowError> {
+pub(super) fn converted(array: &ArrayRef, kind: &ColumnType, unknown: UnknownFields) -> Result<ArrayRef, ArrowError> {
     let strict = CastOptions { safe: false, ..CastOptions::default() };
     let target = arrow_schema::data_type(kind);
     match (kind, array.data_type()) {
         _ if has_no_values(array) => Ok(new_null_array(&target, array.len())),
-        (_, DataType::Dictionary(_, value)) => converted(&cast_with_options(array, value, &strict)?, kind),
+        (_, DataType::Dictionary(_, value)) => converted(&cast_with_options(array, value, &strict)?, kind, unknown),
         (ColumnType::Varchar | ColumnType::Json | ColumnType::Enum(_), from) if is_bytes(from) => {
             // The cast of a slice would check the bytes of all rows.
             let bytes = cast(array, &DataType::LargeBinary)?;
             let texts = bytes.as_binary::<i64>().iter().map(|bytes| bytes.map(str::from_utf8).transpose());
             let texts = texts.collect::<Result<LargeStringArray, _>>().map_err(|_| mismatch(kind))?;
-            converted(&(Arc::new(texts) as ArrayRef), kind)
+            converted(&(Arc::new(texts) as ArrayRef), kind, unknown)
         }
         (ColumnType::Varchar, from) if is_empty_struct(from) => {
             Ok(Arc::new((0..array.len()).map(|row| array.is_valid(row).then_some("{}")).collect::<StringArray>()))
         }
         (ColumnType::Varchar | ColumnType::Json | ColumnType::Enum(_), _) => cast_with_options(array, &target, &strict),
-        (_, from) if is_text(from) => parsed(&cast_with_options(array, &DataType::Utf8, &strict)?, kind, &target),
-        (ColumnType::TimestampTz, _) => arrow_schema::conform(&converted(array, &ColumnType::Timestamp)?, kind),
+        (_, from) if is_text(from) => {
+            parsed(&cast_with_options(array, &DataType::Utf8, &strict)?, kind, &target, unknown)
+        }
+        (ColumnType::TimestampTz, _) => {
+            arrow_schema::conform(&converted(array, &ColumnType::Timestamp, unknown)?, kind)
+        }
         (ColumnType::TimestampNs, DataType::Timestamp(TimeUnit::Nanosecond, _)) => {
             Ok(Arc::new(array.as_primitive::<TimestampNanosecondType>().clone().with_data_type(target)))
         }
@@ -262,7 +271,7 @@ pub(super) fn converted(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef,
                     micros.checked_mul(1_000).ok_or_else(|| mismatch(kind))
                 }
             };
-            let micros = converted(array, &ColumnType::Timestamp)?;
+            let micros = converted(array, &ColumnType::Timestamp, unknown)?;
             Ok(Arc::new(
                 micros.as_primitive::<TimestampMicrosecondType>().try_unary::<_, TimestampNanosecondType, _>(nanos)?,
             ))
@@ -271,7 +280,7 @@ pub(super) fn converted(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef,
             // Arrow's timestamps are in UTC whatever their time zone is. Its cast would convert them to local time.
             let utc = DataType::Timestamp(*unit, None);
             let utc = make_array(array.to_data().into_builder().data_type(utc).build()?);
-            converted(&utc, kind)
+            converted(&utc, kind, unknown)
         }
         (ColumnType::Timestamp, DataType::Timestamp(TimeUnit::Nanosecond, None)) => {
             // Digits below a microsecond are cut off as in text, also before 1970. The smallest and the largest value
@@ -299,7 +308,7 @@ pub(super) fn converted(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef,
                 let day = i32::try_from(micros / 86_400_000_000).ok().filter(|_| micros % 86_400_000_000 == 0);
                 day.ok_or_else(|| mismatch(kind))
             };
-            let micros = converted(array, &ColumnType::Timestamp)?;
+            let micros = converted(array, &ColumnType::Timestamp, unknown)?;
             Ok(Arc::new(micros.as_primitive::<TimestampMicrosecondType>().try_unary::<_, Date32Type, _>(day)?))
         }
         (ColumnType::Interval, _) => {
@@ -323,7 +332,7 @@ pub(super) fn converted(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef,
             if is_whole { Ok(whole) } else { Err(ArrowError::CastError(format!("a value is not {kind}"))) }
         }
         (kind, from) if kind.is_integer() && from.is_decimal() => {
-            converted(&cast_with_options(array, &DataType::Utf8, &strict)?, kind)
+            converted(&cast_with_options(array, &DataType::Utf8, &strict)?, kind, unknown)
         }
         (ColumnType::Float, from) if is_number(from) => {
             let wide = cast_with_options(array, &DataType::Float64, &strict)?;
@@ -333,13 +342,13 @@ pub(super) fn converted(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef,
                 None => cast_with_options(array, &target, &strict),
             }
         }
-        (ColumnType::List(_) | ColumnType::Array(..) | ColumnType::Map(..), _) => list(array, kind),
+        (ColumnType::List(_) | ColumnType::Array(..) | ColumnType::Map(..), _) => list(array, kind, unknown),
         (ColumnType::Struct(kinds), DataType::Struct(fields)) => {
             let rows = array.as_struct();
             let column = |(name, kind): &(String, ColumnType)| {
                 let place = fields.iter().position(|field| field.name().eq_ignore_ascii_case(name));
                 let absent = || Ok(new_null_array(&arrow_schema::data_type(kind), rows.len()));
-                place.map_or_else(absent, |place| converted(rows.column(place), kind))
+                place.map_or_else(absent, |place| converted(rows.column(place), kind, unknown))
             };
             let columns = kinds.iter().map(column).collect::<Result<Vec<_>, _>>()?;
             let DataType::Struct(fields) = target else { return Err(mismatch(kind)) };
@@ -371,8 +380,13 @@ fn mismatch(kind: &ColumnType) -> ArrowError {
 }
 
 /// Parses text as any other column type, as in JSON.
-fn parsed(array: &ArrayRef, kind: &ColumnType, target: &DataType) -> Result<ArrayRef, ArrowError> {
-    let mut column = Column::new(kind);
+fn parsed(
+    array: &ArrayRef,
+    kind: &ColumnType,
+    target: &DataType,
+    unknown: UnknownFields,
+) -> Result<ArrayRef, ArrowError> {
+    let mut column = Column::new(kind, unknown);
     let texts = array.as_string::<i32>();
     if target.is_nested() {
         // As in JSON, `[{},{},…]` can grow to a thousand times its text. `value_data` would contain more than a slice's
@@ -389,8 +403,8 @@ fn parsed(array: &ArrayRef, kind: &ColumnType, target: &DataType) -> Result<Arra
     column.finish()
 }
 
-fn list(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef, ArrowError> {
+fn list(array: &ArrayRef, kind: &ColumnType, unknown: UnknownFields) -> Result<ArrayRef, ArrowError> {
     let item = item_type(kind).ok_or_else(|| mismatch(kind))?;
     let (_, offsets, items, nulls) = arrow_schema::to_list(array)?.into_parts();
-    arrow_schema::from_items(kind, offsets, converted(&items, &item)?, nulls)
+    arrow_schema::from_items(kind, offsets, converted(&items, &item, unknown)?, nulls)
 }

@@ -21,6 +21,7 @@ use super::cell::Cell;
 use super::interval::{Interval, interval, is_representable};
 use super::number::{self, ExtraDigits};
 use super::{json, local_time, notation, time};
+use crate::options::UnknownFields;
 
 mod name_lookup;
 
@@ -46,6 +47,7 @@ pub(super) enum Column {
         valid: BooleanBufferBuilder,
         columns: Vec<Column>,
         places: NameLookup,
+        unknown: UnknownFields,
     },
 }
 
@@ -75,7 +77,7 @@ impl<T: ArrowPrimitiveType, F: Fn(&str) -> Option<T::Native>> Primitives for (Pr
 
 impl Column {
     /// An empty column.
-    pub(super) fn new(kind: &ColumnType) -> Self {
+    pub(super) fn new(kind: &ColumnType, unknown: UnknownFields) -> Self {
         match kind {
             ColumnType::Boolean => Self::Boolean(BooleanBuilder::new()),
             ColumnType::TinyInt => Self::integers::<Int8Type>(kind),
@@ -116,14 +118,15 @@ impl Column {
             }),
             ColumnType::List(item) | ColumnType::Array(item, _) | ColumnType::Map(_, item) => {
                 let item = item_type(kind).as_deref().unwrap_or(item).clone();
-                let items = Box::new(Self::new(&item));
+                let items = Box::new(Self::new(&item, unknown));
                 Self::List { kind: kind.clone(), item, ends: vec![0], valid: BooleanBufferBuilder::new(0), items }
             }
             ColumnType::Struct(kinds) => Self::Struct {
                 fields: kinds.iter().map(|(name, kind)| field(name, kind)).collect(),
                 valid: BooleanBufferBuilder::new(0),
-                columns: kinds.iter().map(|(_, kind)| Self::new(kind)).collect(),
+                columns: kinds.iter().map(|(_, kind)| Self::new(kind, unknown)).collect(),
                 places: NameLookup::default(),
+                unknown,
             },
         }
     }
@@ -167,9 +170,9 @@ impl Column {
                 ends.push(end);
                 valid.append(true);
             }
-            (Self::Struct { columns, valid, places, .. }, Cell::Json(text) | Cell::Text(text)) => {
+            (Self::Struct { columns, valid, places, unknown, .. }, Cell::Json(text) | Cell::Text(text)) => {
                 let ColumnType::Struct(kinds) = kind else { return Err(mismatch(cell, kind)) };
-                push_struct(text, columns, kinds, places)?;
+                push_struct(text, columns, kinds, places, *unknown)?;
                 valid.append(true);
             }
             (Self::Text(builder), Cell::Text(text) | Cell::Number(text) | Cell::Json(text)) => {
@@ -255,6 +258,7 @@ fn push_struct(
     columns: &mut [Column],
     kinds: &[(String, ColumnType)],
     places: &mut NameLookup,
+    unknown: UnknownFields,
 ) -> Result<(), String> {
     let mut given = vec![false; columns.len()];
     json::each_field(text, |name, cell| {
@@ -262,7 +266,12 @@ fn push_struct(
         let Some((place, (column, (_, kind)))) =
             found.and_then(|place| Some((place, columns.get_mut(place).zip(kinds.get(place))?)))
         else {
-            return Err(format!("the STRUCT has no field {name:?}"));
+            return match unknown {
+                UnknownFields::Ignored => Ok(()),
+                UnknownFields::Refused => {
+                    Err(format!("the STRUCT has no field {name:?}; `ignore_unknown=true` leaves it out"))
+                }
+            };
         };
         match given.get_mut(place) {
             Some(given) if !*given => *given = true,

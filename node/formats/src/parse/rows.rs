@@ -14,7 +14,7 @@ use super::cell::Cell;
 use super::column::{Column, NameLookup};
 use super::notation::Notation;
 use super::{EXCLUDED, IngestError, MemoryReserver, ROWS_BYTES, RowSink};
-use crate::options::ReadOptions;
+use crate::options::{ReadOptions, UnknownFields};
 
 /// How many of a table's columns an error lists.
 const LISTED_COLUMNS: usize = 20;
@@ -47,7 +47,8 @@ const FIRST_ROWS: u64 = 1_024;
 impl<'a> Rows<'a> {
     pub(crate) fn new(table: &'a Table, options: &'a ReadOptions) -> Self {
         let schema = draft::schema(table);
-        let columns: Vec<Column> = table.columns.iter().map(|column| Column::new(&column.kind)).collect();
+        let columns: Vec<Column> =
+            table.columns.iter().map(|column| Column::new(&column.kind, options.unknown_fields())).collect();
         let row_bytes = schema.fields().iter().map(|field| width(field.data_type())).sum();
         let given = vec![0; columns.len()];
         let (places, row, value_bytes, set_aside) = (NameLookup::default(), 1, 0, 0);
@@ -152,22 +153,23 @@ impl RowSink for Rows<'_> {
             let reason = "it is a generated column: leave it out, or skip it with `exclude`".to_owned();
             return Err(IngestError::Unsupported { column: name.to_owned(), reason });
         }
-        place.ok_or_else(|| {
-            let mut names: Vec<&str> = self.table.columns.iter().map(|column| column.name.as_str()).collect();
-            if names.len() > LISTED_COLUMNS {
-                names.truncate(LISTED_COLUMNS);
-                names.push("…");
-            }
-            IngestError::UnknownColumn {
-                row,
-                column: Cell::Text(name).excerpt().trim_matches('"').to_owned(),
-                table: self.table.name.clone(),
-                columns: names.join(", "),
-            }
+        place.or(self.options.ignores_unknown().then_some(EXCLUDED)).ok_or_else(|| IngestError::UnknownColumn {
+            row,
+            column: Cell::Text(name).excerpt().trim_matches('"').to_owned(),
+            table: self.table.name.clone(),
+            columns: listed_columns(self.table),
         })
     }
 
     fn only(&self, is_given: impl Fn(usize) -> bool) -> Result<(), IngestError> {
+        // It is probably the wrong file, or its first row was taken for the header.
+        if self.options.ignores_unknown() && !(0..self.table.columns.len()).any(&is_given) {
+            return Err(IngestError::File(format!(
+                "table {:?} has none of the file's columns, so `ignore_unknown=true` would leave out all; it has {}",
+                self.table.name,
+                listed_columns(self.table)
+            )));
+        }
         let mut columns = self.table.columns.iter().enumerate();
         let missing = columns.find(|(place, column)| {
             !column.nullable && column.default.is_none() && !column.is_computed() && !is_given(*place)
@@ -227,6 +229,16 @@ impl RowSink for Rows<'_> {
     }
 }
 
+/// The names of a table's columns, for an error.
+fn listed_columns(table: &Table) -> String {
+    let mut names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
+    if names.len() > LISTED_COLUMNS {
+        names.truncate(LISTED_COLUMNS);
+        names.push("…");
+    }
+    names.join(", ")
+}
+
 /// Whether this module parses a column's default to the same value as DuckDB. DuckDB has other notations for BLOBs,
 /// lists and structs, and casts texts that are not accepted as values.
 pub fn reads_default(column: &raftduck_model::Column) -> bool {
@@ -239,7 +251,8 @@ pub fn reads_default(column: &raftduck_model::Column) -> bool {
             literal(text, &column.kind, &mut String::new()),
             Some(Cell::Text(text)) if super::time::timestamp(text).is_some()
         ),
-        kind => literal(text, kind, &mut String::new()).is_some_and(|cell| Column::new(kind).push(cell, kind).is_ok()),
+        kind => literal(text, kind, &mut String::new())
+            .is_some_and(|cell| Column::new(kind, UnknownFields::Refused).push(cell, kind).is_ok()),
     }
 }
 

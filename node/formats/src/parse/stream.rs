@@ -20,7 +20,7 @@ use super::cell::Cell;
 use super::notation::Notation;
 use super::rows::{self, Rows};
 use super::{IngestError, MemoryReserver, REFUSED_ROWS, ROWS_BYTES, RowSink, failing_rows};
-use crate::options::ReadOptions;
+use crate::options::{ReadOptions, UnknownFields};
 
 /// The marker before every message since Arrow 0.15.
 const MARKER: [u8; 4] = [0xff; 4];
@@ -179,7 +179,7 @@ fn damaged(row: u64, reason: &str) -> IngestError {
     IngestError::Syntax { row, reason: format!("the Arrow stream is damaged: {reason}") }
 }
 
-/// The position of each of the table's columns in the stream. Refuses unknown columns.
+/// The position of each of the table's columns in the stream. Refuses unknown columns, unless they are ignored.
 fn places(schema: &SchemaRef, options: &ReadOptions, table: &Table) -> Result<Vec<Option<usize>>, IngestError> {
     let mut rows = Rows::new(table, options);
     let mut places = vec![None; table.columns.len()];
@@ -204,18 +204,18 @@ fn conform(
     target: &SchemaRef,
     first_row: u64,
 ) -> Result<RecordBatch, IngestError> {
+    let unknown = options.unknown_fields();
     let mut arrays = Vec::with_capacity(places.len());
     for (place, column) in places.iter().zip(&table.columns) {
         let array = match place.and_then(|place| rows.columns().get(place)) {
-            Some(array) => convert(&not_null(accepted(array, column, options)?, column, first_row)?, column).map_err(
-                |(refused, reason)| {
-                    let rows = refused.iter().map(|row| first_row + *row as u64);
-                    match rows.clone().next() {
-                        Some(row) => IngestError::Value { row, column: column.name.clone(), reason }.of(rows),
-                        None => IngestError::TooLarge { row: first_row },
-                    }
-                },
-            )?,
+            Some(array) => convert(&not_null(accepted(array, column, options)?, column, first_row)?, column, unknown)
+                .map_err(|(refused, reason)| {
+                let rows = refused.iter().map(|row| first_row + *row as u64);
+                match rows.clone().next() {
+                    Some(row) => IngestError::Value { row, column: column.name.clone(), reason }.of(rows),
+                    None => IngestError::TooLarge { row: first_row },
+                }
+            })?,
             None => rows::defaults(table, column, rows.num_rows(), first_row)?,
         };
         arrays.push(array);
@@ -234,11 +234,15 @@ fn accepted(array: &ArrayRef, column: &Column, options: &ReadOptions) -> Result<
         None => array.clone(),
     };
     // A batch without rows only serves to check the types.
-    if fits(array.data_type(), &column.kind) || !array.is_empty() && values_fit(&array, &column.kind) {
-        Ok(array)
-    } else {
-        Err(unsupported(format!("Arrow's {} does not become {}", array.data_type(), column.kind)))
+    let fits_if = |unknown: UnknownFields| {
+        fits(array.data_type(), &column.kind, unknown) || !array.is_empty() && values_fit(&array, &column.kind, unknown)
+    };
+    if fits_if(options.unknown_fields()) {
+        return Ok(array);
     }
+    let advice =
+        if fits_if(UnknownFields::Ignored) { "; `ignore_unknown=true` leaves out the other fields" } else { "" };
+    Err(unsupported(format!("Arrow's {} does not become {}{advice}", array.data_type(), column.kind)))
 }
 
 /// Refuses the rows with NULL, if the column takes none.
@@ -252,14 +256,14 @@ fn not_null(array: ArrayRef, column: &Column, first_row: u64) -> Result<ArrayRef
 
 /// Converts an array to its column's type. The error has the rows that do not fit, from 0, and the reason of the first.
 /// It names no row if the whole array takes too much memory.
-fn convert(array: &ArrayRef, column: &Column) -> Result<ArrayRef, (Vec<usize>, String)> {
-    converted(array, &column.kind).map_err(|error| {
+fn convert(array: &ArrayRef, column: &Column, unknown: UnknownFields) -> Result<ArrayRef, (Vec<usize>, String)> {
+    converted(array, &column.kind, unknown).map_err(|error| {
         if let ArrowError::MemoryError(reason) = error {
             // Smaller parts may fit, but trying them one after the other could take minutes.
             return (Vec::new(), reason);
         }
         // Arrow's errors do not name the row.
-        let is_bad = |start, count| converted(&array.slice(start, count), &column.kind).is_err();
+        let is_bad = |start, count| converted(&array.slice(start, count), &column.kind, unknown).is_err();
         let refused = failing_rows(array.len(), is_bad);
         let value = array_value_to_string(array, refused.first().copied().unwrap_or(0)).unwrap_or_default();
         let why = match column.kind {

@@ -16,7 +16,6 @@ use super::frame::{self, SchemaId};
 use super::key::KeyFormat;
 use super::placeholder::{is_placeholder, stand_in};
 use super::registry::Schemas;
-use super::unknown;
 use crate::definition::{Envelope, Format, Metadata, Options, Topic};
 use crate::error::Error;
 use crate::sink::{BATCH_BYTES, Change};
@@ -115,8 +114,7 @@ impl Decoder {
             }
             return line(&row);
         }
-        let ignores_unknown = self.options.ignores_unknown();
-        if key.is_none() && self.topic.included.is_empty() && !ignores_unknown && value.get().starts_with('{') {
+        if key.is_none() && self.topic.included.is_empty() && value.get().starts_with('{') {
             let json = value.get().as_bytes();
             let as_sent = record
                 .value
@@ -130,9 +128,6 @@ impl Decoder {
                 unchanged.push(position);
                 *value = to_raw_value(&stand_in(&column.kind))?;
             }
-        }
-        if ignores_unknown {
-            row.retain(|name, value| self.column(name).inspect(|(_, it)| unknown::prune(value, &it.kind)).is_some());
         }
         for (what, name) in &self.topic.included {
             row.retain(|other, _| !other.eq_ignore_ascii_case(name));

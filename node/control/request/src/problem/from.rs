@@ -16,7 +16,7 @@ impl From<IngestError> for Problem {
             IngestError::Omitted { column } => Self::not_null(detail).column(column),
             IngestError::UnknownColumn { row, column, .. } => {
                 let hint = format!(
-                    "leave it out (`exclude={column}`), load it into another (`rename={column}=NAME`), or add it with ALTER TABLE … ADD COLUMN"
+                    "leave it out (`exclude={column}`, or `ignore_unknown=true` for all such columns), load it into another (`rename={column}=NAME`), or add it with ALTER TABLE … ADD COLUMN"
                 );
                 let headless = if row == 0 { "; for CSV without a header, set `header_rows=0`" } else { "" };
                 Self::no_such_column(detail, column).row(row).hint(hint + headless)
