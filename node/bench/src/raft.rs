@@ -154,7 +154,13 @@ mod tests {
         let (mut elections, began) = (Elections::new().unwrap(), Instant::now());
         let seen = [(0, 1, "leader"), (100, 1, "unknown"), (200, 1, "unknown"), (400, 2, "leader"), (500, 3, "leader")];
         for (milliseconds, term, role) in seen {
-            let replica = ReplicaStatus { id: 1, store: "a".to_owned(), role: role.to_owned(), applied: None };
+            let replica = ReplicaStatus {
+                id: 1,
+                store: "a".to_owned(),
+                role: role.to_owned(),
+                applied: None,
+                copied_bytes: None,
+            };
             let leader = Some(replica.store.clone());
             let partition = PartitionStatus { id: 1, term, leader, replicas: vec![replica], change: None };
             elections.observe(&partition, began + Duration::from_millis(milliseconds));

@@ -360,6 +360,11 @@ impl Group {
         self.0.purges.copies()
     }
 
+    /// How much of a snapshot has arrived. None unless this replica is receiving or installing one.
+    pub fn received_bytes(&self) -> Option<u64> {
+        self.0.progress.incoming.received_bytes()
+    }
+
     /// Removes a follower from [`Group::catching_up`], because it has caught up or is given up. It stays while a
     /// snapshot is being sent to it.
     pub fn end_catch_up(&self, of: ReplicaId) {

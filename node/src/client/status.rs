@@ -211,7 +211,8 @@ fn partitions(cluster: &ClusterAnswer) -> Table {
             // A replica that is being added has no vote at first. Any other learner has stopped, although its store is
             // up.
             let votes = replica.role != "learner" || coming == Some(replica.store.as_str());
-            format!("{} ({applied}{})", place(&replica.store), if votes { "" } else { ", does not vote" })
+            let copied = replica.copied_bytes.map(|bytes| format!(", {} MiB copied", bytes >> 20)).unwrap_or_default();
+            format!("{} ({applied}{copied}{})", place(&replica.store), if votes { "" } else { ", does not vote" })
         });
         let replicas = replicas.collect::<Vec<_>>().join(", ");
         let leader = partition.leader.as_deref().map_or("none", place);
@@ -274,9 +275,10 @@ mod tests {
     }
 
     #[test]
-    fn stopped_replicas_are_marked_and_new_ones_are_not() {
+    fn stopped_replicas_are_marked_and_new_ones_show_their_progress() {
         let replica = |store: &str, role: &str| json!({"id": 1, "store": store, "role": role, "applied": 7});
-        let replicas = [replica("a", "leader"), replica("b", "learner"), replica("c", "learner")];
+        let mut replicas = [replica("a", "leader"), replica("b", "learner"), replica("c", "learner")];
+        replicas[2]["copied_bytes"] = json!(5 << 20);
         let change = json!({"add": "c", "remove": null, "cancelled": false});
         let cluster: ClusterAnswer = serde_json::from_value(json!({
             "cluster": "c", "level": 7, "epoch": 1, "catalog_version": 1, "stores": [],
@@ -285,7 +287,7 @@ mod tests {
         }))
         .unwrap();
         let text = partitions(&cluster).to_string();
-        assert!(text.contains("a (7), b (7, does not vote), c (7)"), "{text}");
+        assert!(text.contains("a (7), b (7, does not vote), c (7, 5 MiB copied)"), "{text}");
     }
 
     #[test]

@@ -113,8 +113,13 @@ mod tests {
     }
 
     fn group(id: u32, stores: &[&str]) -> PartitionStatus {
-        let replica =
-            |store: &&str| ReplicaStatus { id: 1, store: (*store).to_owned(), role: String::new(), applied: None };
+        let replica = |store: &&str| ReplicaStatus {
+            id: 1,
+            store: (*store).to_owned(),
+            role: String::new(),
+            applied: None,
+            copied_bytes: None,
+        };
         PartitionStatus { id, term: 1, leader: None, replicas: stores.iter().map(replica).collect(), change: None }
     }
 

@@ -2,7 +2,7 @@
 
 use std::mem::take;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -32,6 +32,9 @@ const MAX_FRAME_BYTES: usize = 1 << 20;
 const MAX_PIECE_BYTES: usize = 320 << 20;
 /// How long the next frame may take. A sender that pauses must not block other snapshots.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long an offer waits for the replica to apply its log. It keeps the snapshots of other groups waiting, on both
+/// stores, and costs nothing to repeat.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// In the order in which they come. A snapshot that is not streamed begins with its head.
 pub(super) enum SnapshotFrame {
@@ -85,7 +88,8 @@ pub(super) fn start(
     tracing::debug!(group = %id, "a snapshot is being received");
     let (sender, frames) = mpsc::channel(MAX_QUEUED_FRAMES);
     let (raft, progress) = (group.0.raft.clone(), Arc::downgrade(&group.0.progress));
-    let mut transfer = Transfer { raft, progress, status: group.status(), frames, reply, held_commits: None };
+    let (status, received) = (group.status(), group.0.progress.incoming.count_bytes());
+    let mut transfer = Transfer { raft, progress, status, frames, received, reply, held_commits: None };
     tokio::spawn(async move {
         match transfer.run(first, folder).await {
             Ok(vote) => _ = transfer.reply.answer(codec::encode_snapshot_answer(&vote)).await,
@@ -106,6 +110,8 @@ struct Transfer {
     progress: Weak<Progress>,
     status: watch::Receiver<Status>,
     frames: mpsc::Receiver<SnapshotFrame>,
+    /// The bytes of pieces and files so far.
+    received: Arc<AtomicU64>,
     reply: Responder,
     /// Set if the snapshot is streamed.
     held_commits: Option<Arc<Vote>>,
@@ -123,7 +129,7 @@ impl Transfer {
         let snapshot =
             Snapshot::new(Some(head.last), codec::encode_stored_membership(&head.membership), folder.clone());
         self.write_files(blocking(move || Writer::begin(head.files, folder)).await?).await?;
-        let _turn = self.turn().await?;
+        let _turn = self.turn(STAGE_TIMEOUT).await?;
         // The files may have been damaged on the sender's disk or on this one.
         self.progress()?.machine.verify(&snapshot).await.map_err(|error| damaged(error.to_string()))?;
         let meta = SnapshotMeta { last_log_id: Some(to_raft(head.last)), last_membership: head.membership };
@@ -137,7 +143,7 @@ impl Transfer {
             return Err(stopped("a later term has begun"));
         }
         self.held_commits = Some(self.progress()?.incoming.hold_commits(leader));
-        let turn = self.turn().await?;
+        let turn = self.turn(OFFER_TIMEOUT).await?;
         let inventory = streaming(&*self.progress()?)?.inventory().await.map_err(stopped)?;
         drop(turn);
         self.reply.answer(inventory).await;
@@ -173,6 +179,9 @@ impl Transfer {
 
     async fn next(&mut self) -> Result<SnapshotFrame, Refusal> {
         let frame = timeout(FRAME_TIMEOUT, self.frames.recv()).await.ok().flatten();
+        if let Some(SnapshotFrame::Piece { data, .. } | SnapshotFrame::Chunk(SnapshotChunk { data, .. })) = &frame {
+            self.received.fetch_add(data.len() as u64, Ordering::Relaxed);
+        }
         frame.ok_or_else(|| stopped("the rest of the snapshot did not come"))
     }
 
@@ -182,7 +191,7 @@ impl Transfer {
     }
 
     /// Waits for other snapshots. A streamed one also waits for the committed entries, which would end it.
-    async fn turn(&self) -> Result<OwnedMutexGuard<()>, Refusal> {
+    async fn turn(&self, patience: Duration) -> Result<OwnedMutexGuard<()>, Refusal> {
         let progress = self.progress()?;
         let turn = async {
             let turn = progress.incoming.turn.clone().lock_owned().await;
@@ -192,7 +201,8 @@ impl Transfer {
                 None => Some(turn),
             }
         };
-        timeout(STAGE_TIMEOUT, turn).await.ok().flatten().ok_or_else(|| stopped("the replica does not apply its log"))
+        let behind = |_| Refusal::new(RefusalCode::Busy, "the replica is still applying its log, or another snapshot");
+        timeout(patience, turn).await.map_err(behind)?.ok_or_else(|| stopped("the replica does not apply its log"))
     }
 }
 

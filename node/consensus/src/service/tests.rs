@@ -8,9 +8,12 @@ use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use raftduck_wal::testing::MemDisk;
 use raftduck_wal::{Driver, Options, Round, Wal, abort_process};
+use tokio::sync::mpsc;
 use tokio::task::yield_now;
 
+use super::reply::Responder;
 use super::requests::{Request, handle};
+use super::snapshot_receiver::{self, SnapshotFrame};
 use crate::applier::{LiveSnapshot, SnapshotData};
 use crate::conformance::machine::MemoryMachine;
 use crate::transport::tests::{ADDRESS, GROUP, NoAddresses, at, config, vote};
@@ -70,5 +73,21 @@ async fn a_snapshot_of_committed_entries_is_confirmed_only_once_these_are_on_dis
     }
     while disk.round() == Round::Done {}
     assert_eq!(answer.await.unwrap().vote, vote());
+    host.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_replica_that_cannot_apply_its_log_leaves_the_turn_for_snapshots_to_others() {
+    let (host, follower, _disk) = follower_that_writes().await;
+    follower.status().wait_for(|status| status.committed.is_some()).await.unwrap();
+    let (store, (answers, mut answered)) = (host.peers().0, mpsc::channel(1));
+    let (permits, reply) =
+        (store.snapshot_permits.available_permits(), Responder { answers, address: ADDRESS, call: 1 });
+    let _receiver = snapshot_receiver::start(&store, &follower, SnapshotFrame::Offer(vote()), reply).unwrap();
+    assert_eq!(follower.received_bytes(), Some(0));
+    let refusal = codec::decode_refusal(answered.recv().await.unwrap().body).unwrap();
+    assert!(refusal.code == codec::RefusalCode::Busy && refusal.detail.contains("still applying"), "{refusal}");
+    assert!(answered.recv().await.is_none());
+    assert_eq!((store.snapshot_permits.available_permits(), follower.received_bytes()), (permits, None));
     host.shutdown().await;
 }

@@ -69,6 +69,8 @@ pub struct GroupView {
     pub entries: u64,
     /// Whether it is a leader that accepts writes.
     pub ready: bool,
+    /// What has arrived of a snapshot, while it receives one.
+    pub copied_bytes: Option<u64>,
 }
 
 impl ClusterView {

@@ -61,8 +61,13 @@ impl Watcher {
             let meta = self.watch.latest();
             let groups: Vec<_> = self.member.replicas().iter().map(group_status).collect();
             let new_meta = self.sent_meta.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, &meta));
-            let lasting =
-                |group: &store::GroupStatus| store::GroupStatus { applied: 0, committed: 0, entries: 0, ..*group };
+            let lasting = |group: &store::GroupStatus| store::GroupStatus {
+                applied: 0,
+                committed: 0,
+                entries: 0,
+                copied_bytes: None,
+                ..*group
+            };
             let lasting: Vec<_> = groups.iter().map(lasting).collect();
             let space = *self.member.space.borrow();
             // A store that cannot read some of its rows should not lead or get new replicas either.
@@ -137,6 +142,7 @@ fn group_status(local: &LocalReplica) -> store::GroupStatus {
         ready: local.is_ready(),
         committed: committed.map_or(0, |index| index.0),
         entries: status.last.map_or(0, |index| index.0 + 1),
+        copied_bytes: local.group.received_bytes(),
     }
 }
 

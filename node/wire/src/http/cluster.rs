@@ -42,6 +42,9 @@ pub struct ReplicaStatus {
     /// The index of the last log entry that the replica has applied, according to the last report of its store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<u64>,
+    /// While the replica gets a copy of the leader's rows: the bytes that have arrived in this attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_bytes: Option<u64>,
 }
 
 /// One partition, or the meta group, which has number 0.

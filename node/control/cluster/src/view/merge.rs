@@ -146,6 +146,7 @@ fn group_view(status: &GroupStatus) -> GroupView {
         committed,
         entries: status.entries.max(committed.saturating_add(1)),
         ready: status.ready,
+        copied_bytes: status.copied_bytes,
     }
 }
 

@@ -74,6 +74,7 @@ fn group(view: &ClusterView, id: GroupId) -> PartitionStatus {
             store: replica.store.to_string(),
             role: said.map_or("unknown", |said| name(said.role)).to_owned(),
             applied: said.map(|said| said.applied),
+            copied_bytes: said.and_then(|said| said.copied_bytes),
         }
     });
     PartitionStatus {
