@@ -45,7 +45,9 @@ impl Catalog {
     /// Applies all operations or none, by the rules of a cluster at `level`.
     pub(crate) fn apply_batch(&mut self, ops: Vec<CatalogOp>, level: u32, mode: Mode) -> Result<Applied, MetaError> {
         let moves_sources = Feature::Lineage.is_at(level) && ops.iter().any(CatalogOp::vacates_name);
-        let before = (ops.len() > 1 || moves_sources || !self.access.acls.is_empty()).then(|| self.clone());
+        let may_add_policy = Feature::DependencyLocks.is_at(level) && matches!(ops[..], [CatalogOp::Access { .. }]);
+        let may_break_policy = may_add_policy || !self.access.acls.is_empty();
+        let before = (ops.len() > 1 || moves_sources || may_break_policy).then(|| self.clone());
         let access = self.access.clone();
         let (applied, actor, vacated) = Default::default();
         let mut batch = Batch { catalog: self, level, mode, applied, actor, vacated };
@@ -106,6 +108,10 @@ impl Object {
 
 impl Batch<'_> {
     fn apply(&mut self, op: CatalogOp) -> Result<(), MetaError> {
+        // A gateway of an older release does not check this, and replicas of that release lack these roles.
+        if op.names_data_role() {
+            Feature::DataRoles.require(self.level)?;
+        }
         self.catalog.authorize(&self.actor, &op)?;
         match op {
             CatalogOp::CreateTable { table, if_not_exists } => self.create_table(*table, if_not_exists)?,
@@ -121,6 +127,7 @@ impl Batch<'_> {
             CatalogOp::Lock { table } => self.applied.is_changed |= self.table(&table).map(|_| true)?,
             CatalogOp::Create { name, definition, if_not_exists } => self.create(name, definition, if_not_exists)?,
             CatalogOp::AlterSequence { name, sequence, restarts } => self.alter_sequence(&name, sequence, restarts)?,
+            CatalogOp::SetInvoker { view, is_invoker } => self.set_invoker(&view, is_invoker)?,
             CatalogOp::Drop { kind, name, if_exists: true, .. } if self.catalog.occupant(kind, &name).is_none() => {}
             CatalogOp::Drop { kind, name, keep_until, .. } => self.drop(kind, &name, keep_until)?,
             CatalogOp::Rename { kind, name, to } => {
@@ -200,6 +207,14 @@ impl Batch<'_> {
         if let Definition::Sequence(old) = &mut object.definition {
             let next = if restarts { new.next } else { old.next };
             *old = Sequence { next, generation: old.generation.wrapping_add(1), ..new };
+        }
+        self.put_object(object)
+    }
+
+    fn set_invoker(&mut self, name: &QualifiedName, is_invoker: bool) -> Result<(), MetaError> {
+        let mut object = self.catalog.plain_view(name)?.clone();
+        if let Definition::View(view) = &mut object.definition {
+            view.is_invoker = is_invoker;
         }
         self.put_object(object)
     }

@@ -56,8 +56,6 @@ fn a_new_policy_and_a_change_of_the_table_that_it_reads_wait_for_each_other() {
     let mut meta = Meta { level: crate::Feature::DependencyLocks.level(), ..cluster() };
     batch(&mut meta, vec![table("main", "t"), table("main", "guarded"), table("main", "other")]).unwrap();
     let relation = |name| Securable::relation(&QualifiedName::main(name));
-    let enable = AccessOp::RowSecurity { on: relation("guarded"), is_enabled: Some(true), is_forced: None };
-    batch(&mut meta, vec![enable.into()]).unwrap();
     let policy = |on| {
         let names = std::collections::BTreeSet::from(["a".to_owned()]);
         let policy = Policy { bare_names: names.clone(), uses: vec![(relation("t"), names)], ..Policy::default() };
