@@ -371,10 +371,8 @@ impl Router {
     ) -> impl Future<Output = CallOutcomes> + use<> {
         let sent: Vec<&PendingPart> = members.iter().filter_map(|track| tracks.get(*track)).collect();
         let attempts = sent.iter().map(|track| track.attempts).max().unwrap_or(1);
-        let bytes: usize = sent.iter().map(|track| track.part.bytes()).sum();
-        let deleted: usize = sent.iter().filter_map(|track| track.part.gone_rows()).map(|ids| ids.work_bytes()).sum();
-        let queued = if bytes + deleted > SMALL_WRITE_BYTES { BULK_WAIT } else { Duration::ZERO };
-        let deadline = times.deadline.min(Instant::now() + queued + attempt_time(attempts, bytes));
+        let allowed = call_time(attempts, sent.iter().map(|track| &track.part));
+        let deadline = times.deadline.min(Instant::now() + allowed);
         let times = CallTimes { deadline, ..times };
         // A part that is sent again may have broken the stream that it was in.
         let may_share = attempts == 1;
@@ -551,10 +549,14 @@ fn part_result(track: PendingPart) -> PartResult {
     PartResult { partition, key, rows, written }
 }
 
-/// An attempt's timeout. It grows with each attempt, since a slow cluster would otherwise exceed it every time.
-fn attempt_time(attempts: u32, bytes: usize) -> Duration {
+/// A call's timeout. It grows with each attempt, since a slow cluster would otherwise exceed it every time.
+fn call_time<'a>(attempts: u32, parts: impl Iterator<Item = &'a Part> + Clone) -> Duration {
+    let bytes: usize = parts.clone().map(Part::bytes).sum();
+    // Only the ids of a small call have to be decoded.
+    let deleted = || parts.filter_map(Part::gone_rows).map(|ids| ids.work_bytes()).sum::<usize>();
+    let is_bulk = bytes > SMALL_WRITE_BYTES || bytes + deleted() > SMALL_WRITE_BYTES;
     let base = FIRST_ATTEMPT + ATTEMPT_PER_MIB.mul_f64(bytes as f64 / f64::from(1 << 20));
-    base * 2_u32.saturating_pow(attempts.saturating_sub(1).min(3))
+    base * 2_u32.saturating_pow(attempts.saturating_sub(1).min(3)) + if is_bulk { BULK_WAIT } else { Duration::ZERO }
 }
 
 /// The pause before another attempt, which is longer by as much again for each MiB that has to be sent.

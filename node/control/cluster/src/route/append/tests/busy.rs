@@ -81,3 +81,13 @@ async fn a_request_is_given_up_early_only_if_all_of_it_is_new_rows_that_are_not_
         assert!(written.is_ok(), "case {case}: {written:?}");
     }
 }
+
+#[test]
+fn a_call_may_wait_in_flow_control_if_its_deletions_make_it_bulk() {
+    let time = |rows: u64| {
+        let mut gone = bytes::BytesMut::new();
+        raftduck_model::RowIds::new((0..rows).map(|entry| (entry, 0)).collect()).encode(&mut gone);
+        call_time(1, [&Part { gone: gone.freeze(), ..part(1, 1, 1) }].into_iter())
+    };
+    assert!(time(100) < BULK_WAIT && time(1_000) > BULK_WAIT);
+}
