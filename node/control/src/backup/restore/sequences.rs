@@ -30,7 +30,10 @@ impl Restore<'_> {
             object.definition = Definition::Sequence(sequence);
             positioned.push((&*object, sequence, is_safe));
         }
-        let current = retry(|| catalog::next_values(self.control, &live)).await?;
+        let current = match positioned.iter().any(|(it, ..)| live.object(ObjectKind::Sequence, &it.name).is_some()) {
+            true => retry(|| catalog::next_values(self.control, &live)).await?,
+            false => NextValues::default(),
+        };
         let mut unsafe_names = Vec::new();
         for (object, sequence, is_safe) in positioned {
             if !(self.advance_namesake(&live, &current, object, &sequence).await? && is_safe) {
