@@ -91,7 +91,7 @@ impl Planner<'_> {
         let has_password =
             login.is_some_and(|login| login.credential == Credential::Password) && rights.session_user == role;
         let reason = || {
-            "to make your own password or token: use your password in psql or the console, or ask an admin".to_owned()
+            "to make your own password or token: use your password in psql or with \"This page only\" in the console, or ask an admin".to_owned()
         };
         AccessError::unless(rights.is_admin() || rights.user != role || has_password, reason)
     }
