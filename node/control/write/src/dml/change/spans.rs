@@ -44,7 +44,7 @@ pub struct SpanPlan {
 
 /// Which rows a query looks for, by the value of the statement's condition.
 #[derive(Clone, Copy)]
-enum RowTest<'a> {
+enum Truth<'a> {
     True,
     NotTrue,
     /// Or NULL in one of these columns. The statistics of row groups answer that, unlike [`Self::NotTrue`].
@@ -77,7 +77,7 @@ impl Search<'_> {
         // few batches of such rows.
         let (rest, mut rounds) = (self.few_matches(span.end, least.saturating_mul(2)).await?, Rounds::new());
         if rest.is_none()
-            && let Some(last) = self.outermost(span.end, settled, "DESC", RowTest::True).await?
+            && let Some(last) = self.outermost(span.end, settled, "DESC", Truth::True).await?
         {
             rounds = in_rounds(&self.mixed_blocks(span.end, last).await?);
         }
@@ -97,7 +97,7 @@ impl Search<'_> {
         if hides && self.head.filter.is_none() {
             return Ok(Some((0..settled.saturating_add(1), self.count_rows(0, settled).await?)));
         }
-        let Some(first) = self.outermost(0, settled, "ASC", RowTest::True).await? else { return Ok(None) };
+        let Some(first) = self.outermost(0, settled, "ASC", Truth::True).await? else { return Ok(None) };
         if !hides {
             return Ok(Some((first..first, RowCounts::new())));
         }
@@ -111,13 +111,13 @@ impl Search<'_> {
         first: u64,
         last: u64,
         order: &str,
-        test: RowTest<'_>,
+        test: Truth<'_>,
     ) -> Result<Option<u64>, StatementError> {
         let or_null = |column: &String| format!("OR {}.{} IS NULL ", quote(&self.head.alias), quote(column));
         let (before, after) = match test {
-            RowTest::True => ("", String::new()),
-            RowTest::NotTrue => ("", "IS NOT TRUE".to_owned()),
-            RowTest::False(columns) => ("NOT", columns.iter().map(or_null).collect()),
+            Truth::True => ("", String::new()),
+            Truth::NotTrue => ("", "IS NOT TRUE".to_owned()),
+            Truth::False(columns) => ("NOT", columns.iter().map(or_null).collect()),
         };
         let select = format!("SELECT _idx {} AND ({before}", self.rows(first, last));
         let sql = self.around_condition(&select, &format!("{after}) ORDER BY _idx {order} LIMIT 1"));
@@ -135,7 +135,7 @@ impl Search<'_> {
     /// The `_idx` before which all rows in this range match, as the first does, and how many these are in each partition.
     async fn leading_matches(&self, first: u64, last: u64) -> Result<(u64, RowCounts), StatementError> {
         let compared = self.analyse().await?.compared;
-        let is_false = RowTest::False(compared.as_deref().unwrap_or_default());
+        let is_false = Truth::False(compared.as_deref().unwrap_or_default());
         let end = self.outermost(first, last, "ASC", is_false).await?.unwrap_or(last + 1);
         let rows = self.count_rows(first, end.saturating_sub(1)).await?;
         if compared.is_some() {
@@ -147,7 +147,7 @@ impl Search<'_> {
         if self.numbers(&self.around_condition(&select, "")).await? == [[rows.values().sum::<u64>()]] {
             return Ok((end, rows));
         }
-        let end = self.outermost(first, last, "ASC", RowTest::NotTrue).await?.unwrap_or(last + 1);
+        let end = self.outermost(first, last, "ASC", Truth::NotTrue).await?.unwrap_or(last + 1);
         Ok((end, self.count_rows(first, end.saturating_sub(1)).await?))
     }
 
