@@ -1,6 +1,5 @@
 //! Writes the values of a column as text and JSON, without an intermediate representation.
 
-use std::fmt::Display;
 use std::io::Write;
 use std::ops::Range;
 
@@ -50,8 +49,8 @@ fn each<T: ArrowPrimitiveType>(array: &ArrayRef, write: impl Fn(T::Native, &mut 
     Box::new(move |row, out| write(values.value(row), out))
 }
 
-fn integers<T: ArrowPrimitiveType<Native: Display>>(array: &ArrayRef) -> Written {
-    each::<T>(array, |value, out| put!(out, "{value}"))
+fn integers<T: ArrowPrimitiveType<Native: itoa::Integer>>(array: &ArrayRef) -> Written {
+    each::<T>(array, |value, out| text::integer(value, 0, out))
 }
 
 impl Column {

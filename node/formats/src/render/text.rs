@@ -68,6 +68,22 @@ pub(super) fn separated<T>(
     }
 }
 
+/// Writes an integer with zeros before it, up to `width` characters. `write!` takes several times as long.
+pub(super) fn integer(value: impl itoa::Integer, width: usize, out: &mut Vec<u8>) {
+    let mut buffer = itoa::Buffer::new();
+    let digits = buffer.format(value).as_bytes();
+    out.extend(std::iter::repeat_n(b'0', width.saturating_sub(digits.len())));
+    out.extend_from_slice(digits);
+}
+
+/// Writes numbers that are not negative, each with its width and the text that follows it.
+fn fields<const N: usize>(fields: [(i64, usize, &str); N], out: &mut Vec<u8>) {
+    for (value, width, after) in fields {
+        integer(value, width, out);
+        out.extend_from_slice(after.as_bytes());
+    }
+}
+
 /// Writes `2013-01-31`, `12013-01-31`, `0044-03-15 (BC)` or `infinity`, which DuckDB can read.
 pub(super) fn date(days: i32, out: &mut Vec<u8>) {
     match days {
@@ -105,7 +121,7 @@ pub(super) fn timestamp_nanos(nanos: i64, out: &mut Vec<u8>) {
 /// `05:00:00.000000`.
 pub(super) fn time(micros: i64, out: &mut Vec<u8>) {
     let (seconds, fraction) = (micros / MICROS_PER_SECOND, micros % MICROS_PER_SECOND);
-    put!(out, "{:02}:{:02}:{:02}.{fraction:06}", seconds / 3_600, seconds / 60 % 60, seconds % 60);
+    fields([(seconds / 3_600, 2, ":"), (seconds / 60 % 60, 2, ":"), (seconds % 60, 2, "."), (fraction, 6, "")], out);
 }
 
 /// Writes `1 year 2 months 3 days 04:05:06.000000`, with a sign before each negative part, or `00:00:00.000000`.
@@ -156,10 +172,8 @@ pub(super) fn float(value: impl Copy + Debug + Into<f64>, out: &mut Vec<u8>) {
 
 fn civil(days: i64, out: &mut Vec<u8>) {
     let CivilDate { year, month, day } = CivilDate::from_days(days);
-    match year {
-        1.. => put!(out, "{year:04}-{month:02}-{day:02}"),
-        _ => put!(out, "{:04}-{month:02}-{day:02} (BC)", 1 - year),
-    }
+    let (year, era) = if year > 0 { (year, "") } else { (1 - year, " (BC)") };
+    fields([(year, 4, "-"), (month.into(), 2, "-"), (day.into(), 2, era)], out);
 }
 
 #[cfg(test)]
