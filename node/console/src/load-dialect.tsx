@@ -44,6 +44,7 @@ const FIELDS: Field[] = [
   { name: "skip_empty", label: "Skip empty rows", formats: CELLS, suggestions: "true false" },
   { name: "header", label: "Names, if no header", formats: CELLS },
   { name: "exclude", label: "Excluded columns", isList: true },
+  { name: "ignore_unknown", label: "Ignore unknown columns", suggestions: "true false" },
   { name: "member", label: "Files in an archive" },
 ];
 
