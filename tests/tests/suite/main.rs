@@ -20,6 +20,7 @@ mod flight;
 mod group_commit;
 mod history;
 mod http;
+mod indexes;
 mod key_values;
 mod keys;
 mod loads;

@@ -49,7 +49,7 @@ impl SoughtKeys {
             .into_iter()
             .find(|index| index.key == table.primary_key);
         let mut probe = None;
-        if let Some(index) = index.filter(|index| parts.len() <= MAX_KEYS && shared.is_worth_probing(index, None)) {
+        if let Some(index) = index.filter(|index| parts.len() <= MAX_KEYS && shared.has_scattered_keys(index)) {
             let numbered =
                 with_column(&keys, Arc::new(UInt32Array::from_iter_values(parts.iter().map(|part| part.0))))?;
             let (rows, part) = (Scan::of(format!("{FUNCTION}() AS n")), format!("n.c{}", keys.num_columns()));

@@ -35,11 +35,20 @@ impl Shared {
         if self.options.compaction == Compaction::Eager { 0 } else { MIN_ROWS }
     }
 
-    /// Whether the index could spare enough reading in these partitions, or else in all.
-    pub(crate) fn is_worth_probing(&self, index: &Index, parts: Option<&[PartitionId]>) -> bool {
+    /// Whether the index could spare a query of these partitions enough reading.
+    pub(crate) fn is_worth_probing(&self, index: &Index, parts: &[PartitionId]) -> bool {
+        self.has_enough(index, |part, segments| if parts.contains(&part) { segments.unordered_rows() } else { 0 })
+    }
+
+    /// Whether enough keys are known not to ascend. Most do, and asking a filter would slow down each of their writes.
+    pub(crate) fn has_scattered_keys(&self, index: &Index) -> bool {
+        self.has_enough(index, |_, segments| segments.scattered_rows)
+    }
+
+    fn has_enough(&self, index: &Index, rows: impl Fn(PartitionId, &Segments) -> u64) -> bool {
         let built = self.indexes.of_all_partitions(index.id);
-        let read = built.iter().filter(|(part, _)| parts.is_none_or(|parts| parts.contains(part)));
-        !built.is_empty() && read.map(|(_, segments)| segments.scattered_rows).sum::<u64>() >= self.min_indexed_rows()
+        let rows: u64 = built.iter().map(|(part, segments)| rows(*part, segments)).sum();
+        !built.is_empty() && rows >= self.min_indexed_rows()
     }
 
     /// None if most rows have to be read anyway.

@@ -26,7 +26,7 @@ pub(crate) struct Segments {
     /// Set if all rows were in segments when this entry was the last.
     pub complete_at: Option<LogIndex>,
     pub rows: u64,
-    /// The rows of the segments whose bounds do not tell them from a neighbour. DuckDB skips the others by itself.
+    /// The rows of the segments whose bounds do not tell them from a neighbour. DuckDB may skip the others by itself.
     pub scattered_rows: u64,
     pub is_damaged: AtomicBool,
 }
@@ -68,6 +68,14 @@ impl Segments {
 
     pub(super) fn bytes(&self) -> u64 {
         end(&self.packs)
+    }
+
+    /// The rows that DuckDB is not known to skip. An only segment has no neighbour that would show an order.
+    pub(super) fn unordered_rows(&self) -> u64 {
+        match &self.packs[..] {
+            [pack] if pack.segments.len() == 1 => self.rows,
+            _ => self.scattered_rows,
+        }
     }
 
     /// Whether the newest keys arrive in order, so that DuckDB finds them without a filter.

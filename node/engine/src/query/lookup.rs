@@ -39,7 +39,7 @@ pub(super) fn probe(shared: &Shared, connection: &Connection, spec: &QuerySpec, 
         let Some(physical) = shared.schemas.as_stored(table) else { continue };
         for index in shared.indexes.of(&physical, &shared.schemas.expressions(table.id)) {
             let Some(columns) = columns(spec, table, &index) else { continue };
-            if !may_compare(&spec.sql, &columns) || !shared.is_worth_probing(&index, Some(parts)) {
+            if !may_compare(&spec.sql, &columns) || !shared.is_worth_probing(&index, parts) {
                 continue;
             }
             let lookups = lookups.get_or_insert_with(|| find(shared, connection, spec));
