@@ -19,6 +19,15 @@ fn all_rules_hold_for_40_seeds() {
     assert!(output.status.success(), "{failed:#?}");
 }
 
+/// In these runs, the level rises twice while a new store registers.
+#[test]
+fn a_store_joins_a_cluster_that_is_being_raised() {
+    for seed in ["725", "919", "1175"] {
+        let output = simulation(&["--seed", seed]);
+        assert!(output.status.success(), "{}", text(&output));
+    }
+}
+
 #[test]
 fn a_seed_always_gives_the_same_result() {
     for seed in ["3", "4", "5"] {

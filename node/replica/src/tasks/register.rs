@@ -43,6 +43,10 @@ pub(crate) async fn run(member: Arc<Member>) {
                 tracing::error!(%error, "start this worker again: it sets its data aside");
                 return;
             }
+            // The level was raised twice since the state that this store knows.
+            Ok(Err(MetaError::WrongLevel { level, cluster })) if level < cluster && cluster <= known => {
+                let _ = tokio::time::timeout(ATTEMPT, meta.wait_for(|meta| meta.level >= cluster)).await;
+            }
             Ok(Err(error @ MetaError::WrongLevel { .. })) => {
                 tracing::error!(%error, "the cluster refuses this store's release");
                 return;
