@@ -2,7 +2,7 @@
 
 use std::convert::identity;
 
-use raftduck_bench::{BackupBaseline, BackupOptions, Benchmark, Scale, ScaleOptions, Target};
+use raftduck_bench::{BackupBaseline, BackupOptions, Benchmark, QUERY_TIMEOUT, Scale, ScaleOptions, Target};
 use raftduck_control::ConnectionSettings;
 use raftduck_duckdb::resources::Machine;
 use raftduck_wire::admin::AdminClient;
@@ -28,6 +28,16 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
         BenchCommand::All(on) => (on, Benchmark::All),
         BenchCommand::Raft(On { options, cluster }) => {
             return raftduck_bench::raft(options, client::connect(&cluster).await?, &cluster.url).await;
+        }
+        BenchCommand::Heavy(On { options, cluster }) => {
+            let client = client::for_statements(&cluster, QUERY_TIMEOUT.as_secs()).await?;
+            let (stop, folder) = (shutdown::on_signal()?, temporary_folder()?);
+            let heavy = raftduck_bench::heavy(&options, client, folder.path(), machine::cores().get().into());
+            return shutdown::unless_stopped(&stop, Box::pin(heavy)).await;
+        }
+        BenchCommand::Long(On { options, cluster }) => {
+            return on_new_cluster(&cluster, identity, async |target, _| raftduck_bench::long(&options, target).await)
+                .await;
         }
         BenchCommand::Scale(On { options, cluster }) => return scale(&options, &cluster).await,
         BenchCommand::Backup(On { options, cluster }) => return backup(&options, &cluster).await,
@@ -55,7 +65,7 @@ pub(crate) async fn run(command: BenchCommand) -> anyhow::Result<()> {
 }
 
 async fn scale(options: &ScaleOptions, clusters: &ScaleClusters) -> anyhow::Result<()> {
-    let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
+    let folder = temporary_folder()?;
     let memory = clusters.memory.map_or_else(|| Machine::current().memory_bytes / 2, |memory| memory.0);
     let scale = Scale::prepare(options, folder.path(), memory / 2, machine::cores().get().into())?;
     for workers in &options.workers {
@@ -65,7 +75,7 @@ async fn scale(options: &ScaleOptions, clusters: &ScaleClusters) -> anyhow::Resu
 }
 
 async fn backup(options: &BackupOptions, cluster: &LocalOptions) -> anyhow::Result<()> {
-    let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
+    let folder = temporary_folder()?;
     let [single, archive] = ["single", "archive"].map(|name| folder.path().join(name));
     let baseline =
         on_new_cluster(cluster, identity, async |target, _| BackupBaseline::back_up(options, &single, target).await)
@@ -74,6 +84,10 @@ async fn backup(options: &BackupOptions, cluster: &LocalOptions) -> anyhow::Resu
     let gateway_flags = vec![format!("--archive={}", archive.display())];
     let archiving = |plan| ClusterPlan { gateway_flags, ..plan };
     on_new_cluster(cluster, archiving, async |target, _| baseline.archive(target).await).await
+}
+
+fn temporary_folder() -> std::io::Result<tempfile::TempDir> {
+    tempfile::Builder::new().prefix("raftduck-bench-").tempdir()
 }
 
 fn without_cache(plan: ClusterPlan) -> ClusterPlan {
@@ -87,7 +101,7 @@ async fn on_new_cluster<T>(
     benchmark: impl AsyncFnOnce(&Target, &mut LocalCluster) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let stop = shutdown::on_signal()?;
-    let folder = tempfile::Builder::new().prefix("raftduck-bench-").tempdir()?;
+    let folder = temporary_folder()?;
     let plan = local::plan(options, &folder.path().join("cluster"), "warn", &stop).await?;
     let mut local = LocalCluster::start(configure(plan), &stop).await?;
     let plan = &local.plan;

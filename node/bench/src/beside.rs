@@ -41,11 +41,11 @@ pub(crate) async fn run(bench: &Bench<'_>, target: &Target, add_worker: &mut Add
         let each = || Probe::ALL.iter().zip(alone.iter().zip(&beside));
         let (own, others): (Vec<_>, Vec<_>) = each().partition(|(probe, _)| **probe == Probe::BusyTable);
         let is_spared = |(_, (alone, beside)): (_, (&Measurement, &Measurement))| {
-            slowdown(alone, beside) <= MAX_SLOWDOWN && quantile(beside, 0.99) < MAX_P99 && beside.failed == 0
+            slowdown(alone, beside) <= MAX_SLOWDOWN && beside.quantile(0.99) < MAX_P99 && beside.failed == 0
         };
         let aim = format!("the others' medians within {MAX_SLOWDOWN} times, p99 under {MAX_P99:?}, none refused");
         print_goal(others.into_iter().all(is_spared), &aim)?;
-        let is_prompt = own.iter().all(|(_, (_, beside))| quantile(beside, 0.95) < MAX_P95 && beside.failed == 0);
+        let is_prompt = own.iter().all(|(_, (_, beside))| beside.quantile(0.95) < MAX_P95 && beside.failed == 0);
         print_goal(is_prompt, &format!("p95 under {MAX_P95:?} for the busy table"))?;
     }
     Ok(())
@@ -75,7 +75,7 @@ async fn measure(
     print_line!("\n{summary}");
     let mut table = new_table(["", "requests", "refused", "p50", "times alone", "p95", "p99", "slowest"]);
     for (place, beside) in measured.iter().enumerate() {
-        let ms = |at| format!("{:.1} ms", 1e3 * quantile(beside, at).as_secs_f64());
+        let ms = |at| format!("{:.1} ms", 1e3 * beside.quantile(at).as_secs_f64());
         let times = alone.and_then(|alone| alone.get(place)).map(|alone| format!("{:.1}", slowdown(alone, beside)));
         let [requests, refused] = [beside.times.len(), beside.failed].map(|count| count.to_string());
         let name = beside.name.to_owned();
@@ -85,10 +85,6 @@ async fn measure(
     Ok(measured)
 }
 
-fn quantile(measured: &Measurement, at: f64) -> Duration {
-    Duration::from_micros(measured.times.value_at_quantile(at))
-}
-
 fn slowdown(alone: &Measurement, beside: &Measurement) -> f64 {
-    quantile(beside, 0.5).div_duration_f64(quantile(alone, 0.5))
+    beside.quantile(0.5).div_duration_f64(alone.quantile(0.5))
 }

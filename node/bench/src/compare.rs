@@ -18,9 +18,9 @@ use super::settle::{PENDING_ROWS, metric, settle};
 use super::{CompareOptions, Target, median, usage, with_comment};
 
 /// The rows in one request.
-const BATCH_ROWS: i64 = 100_000;
+pub(crate) const BATCH_ROWS: i64 = 100_000;
 /// The time limit of one query.
-pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_secs(600);
+pub const QUERY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The relative difference up to which floating-point numbers count as equal, since their sums depend on the order.
 const RELATIVE_TOLERANCE: f64 = 1e-9;
 /// ClickBench adds this to each time before it compares them, so that the shortest queries do not decide.
@@ -173,7 +173,11 @@ impl Comparison<'_> {
 
 pub(crate) async fn answer(client: &Client, sql: &str) -> anyhow::Result<Vec<RecordBatch>> {
     let timeout_ms = u64::try_from(QUERY_TIMEOUT.as_millis()).ok();
-    let answer = client.bytes(&SqlRequest { timeout_ms, ..SqlRequest::new(sql) }, media::ARROW).await?;
+    answer_to(client, &SqlRequest { timeout_ms, ..SqlRequest::new(sql) }).await
+}
+
+pub(crate) async fn answer_to(client: &Client, request: &SqlRequest) -> anyhow::Result<Vec<RecordBatch>> {
+    let answer = client.bytes(request, media::ARROW).await?;
     let batches = StreamReader::try_new(answer.as_ref(), None).and_then(Iterator::collect);
     batches.context("the result's stream is cut off")
 }
@@ -246,12 +250,12 @@ impl Row {
 }
 
 /// The error's code, or its text if it has none.
-fn error_code(error: &anyhow::Error) -> String {
+pub(crate) fn error_code(error: &anyhow::Error) -> String {
     let code = error.downcast_ref::<ClientError>().and_then(ClientError::code);
     code.map_or_else(|| error.to_string(), str::to_owned)
 }
 
-fn ms(time: Duration) -> String {
+pub(crate) fn ms(time: Duration) -> String {
     format!("{:.1} ms", time.as_secs_f64() * 1e3)
 }
 

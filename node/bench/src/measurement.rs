@@ -33,6 +33,11 @@ impl Measurement {
         }
     }
 
+    /// The time within which this share of the successful calls ended.
+    pub(crate) fn quantile(&self, share: f64) -> Duration {
+        Duration::from_micros(self.times.value_at_quantile(share))
+    }
+
     /// The share of the calls that succeeded, in percent.
     pub(crate) fn success(&self) -> f64 {
         self.times.len() as f64 * 100.0 / (self.times.len() + self.failed).max(1) as f64

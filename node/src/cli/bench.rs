@@ -1,7 +1,9 @@
 //! The subcommands of `raftduck bench`.
 
 use clap::{Args, Subcommand};
-use raftduck_bench::{BackupOptions, BenchOptions, CompareOptions, RaftOptions, ScaleOptions, SourcesOptions};
+use raftduck_bench::{
+    BackupOptions, BenchOptions, CompareOptions, HeavyOptions, LongOptions, RaftOptions, ScaleOptions, SourcesOptions,
+};
 
 use super::{ByteSize, LOCAL_TOKEN};
 use super::{LocalOptions, ServerOptions};
@@ -27,6 +29,11 @@ pub(crate) enum BenchCommand {
     Storage(On<BenchOptions>),
     /// A query of a materialized view beside the same query of its source, after inserts and deletes.
     Rollup(On<BenchOptions>),
+    /// Queries that need much memory, alone and many at once, on any running cluster. Leaves its tables bench_heavy and
+    /// bench_heavy_small there for the next run.
+    Heavy(On<HeavyOptions, ServerOptions>),
+    /// One statement of many minutes beside writes, an ALTER TABLE and a split, with the workers' memory and logs.
+    Long(On<LongOptions>),
     /// A backup beside one DuckDB's Parquet export, its restore beside ingest, and what archiving costs ingest.
     Backup(On<BackupOptions>),
     /// How fast sources follow your Kafka, beside the same rows by HTTP, and your PostgreSQL.
@@ -38,7 +45,7 @@ pub(crate) enum BenchCommand {
     Compare(On<CompareOptions>),
     /// How much faster queries get with more workers, in CPU time and in wall time with a CPU quota for each process.
     Scale(On<ScaleOptions, ScaleClusters>),
-    /// All of them but `changes`, `storage`, `rollup`, `backup`, `sources`, `raft`, `scale` and `compare` in one run.
+    /// `ingest`, `insert`, `query`, `keys`, `jobs` and the first part of `mixed` in one run.
     All(On<BenchOptions>),
 }
 

@@ -6,15 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
-use raftduck_model::meta::PartitionTarget;
 use raftduck_terminal::encode_ipc;
-use raftduck_wire::admin::Order;
 use raftduck_wire::client::{Rows, RowsOptions};
-use raftduck_wire::http::{ClusterAnswer, OperationKind, OperationRequest, ResizeRequest, SqlRequest, media};
+use raftduck_wire::http::{ClusterAnswer, OperationKind, OperationRequest, SqlRequest, media};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use crate::settle::settle;
+use crate::split::split;
 use crate::{Bench, Target, data, with_comment};
 
 pub(super) const TABLE: &str = "busy";
@@ -84,7 +83,8 @@ impl Work {
             Self::Update => change("an UPDATE", format!("UPDATE {TABLE} SET c3 = c3 + 1 WHERE c1 % 10 = 0")).await?,
             Self::Delete => change("a DELETE", format!("DELETE FROM {TABLE} WHERE c1 % 2 = 0")).await?,
             Self::Split => {
-                timeout(RESIZE_TIMEOUT, split(bench, target)).await.context("the splits have not ended")??
+                let split = timeout(RESIZE_TIMEOUT, split(&bench.client, &target.admin)).await;
+                format!("beside the split of {} partitions", split.context("the splits have not ended")??)
             }
             Self::Copy => {
                 let copied = timeout(RESIZE_TIMEOUT, wait_for_copies(bench, target)).await;
@@ -138,20 +138,6 @@ async fn wait_for_copies(bench: &Bench<'_>, target: &Target) -> anyhow::Result<u
         let filled = stores.iter().filter(|store| store.groups as usize >= share).count();
         if filled == workers && partitions.iter().all(|partition| partition.change.is_none()) {
             return Ok(share);
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-async fn split(bench: &Bench<'_>, target: &Target) -> anyhow::Result<String> {
-    let ClusterAnswer { stores, partitions, .. } = bench.client.cluster().await?;
-    let (worker, before) = (&stores.first().context("no worker")?.address, partitions.len());
-    let partitions = Some(PartitionTarget::Count(u32::try_from(2 * before)?));
-    target.admin.order(worker, &Order::Resize(ResizeRequest { partitions, replication: None })).await?;
-    loop {
-        let ClusterAnswer { partitions, resizing, .. } = bench.client.cluster().await?;
-        if partitions.len() > before && resizing.is_empty() {
-            return Ok(format!("beside the split of {before} partitions"));
         }
         sleep(POLL_INTERVAL).await;
     }
