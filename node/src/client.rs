@@ -42,10 +42,11 @@ async fn signed_in(options: &ServerOptions, config: ClientConfig) -> anyhow::Res
     }
 }
 
-/// Like [`connect`], for statements that may take `seconds`. It waits a little longer, for the error of a statement
-/// that timed out.
+/// Like [`connect`], for statements that may take `seconds`, or any time with 0. It waits a little longer, for the error
+/// of a statement that timed out.
 pub(crate) async fn for_statements(options: &ServerOptions, seconds: u64) -> anyhow::Result<Client> {
-    let attempt_timeout = Duration::from_secs(seconds + 15);
+    let allowed = if seconds == 0 { raftduck_model::limits::STATEMENT_TIME } else { Duration::from_secs(seconds) };
+    let attempt_timeout = allowed + Duration::from_secs(15);
     signed_in(options, ClientConfig { attempt_timeout, ..ClientConfig::default() }).await
 }
 

@@ -82,7 +82,7 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Login(options) => client::login::log_in(options).await,
         Command::Logout(server) => client::login::log_out(&server.url).await,
         Command::Sql(options) => {
-            let client = client::for_statements(&options.server, options.timeout).await?;
+            let client = client::for_statements(&options.server, options.timeout.unwrap_or(0)).await?;
             shell::run(options, client).await
         }
         Command::Ingest(options) => {

@@ -158,7 +158,7 @@ impl ChangeFeed {
         let (table, argument) = (self.table.sql(), if after.is_some() { ", after => $1" } else { "" });
         let statement = Statement::parse(&format!("SELECT * FROM changes('{}'{argument})", table.replace('\'', "''")))?;
         let params = Params::typed(after.into_iter().collect());
-        let mut asked = self.session.read_request(&statement, params, limits::STATEMENT_TIME)?;
+        let mut asked = self.session.read_request(&statement, params, limits::INTERNAL_TIME)?;
         asked.snapshot = Snapshot::At(until.stamp);
         self.rows = Some(self.session.query_unlogged(&asked).boxed().await?.batches());
         self.position = self.position.filter(|position| position.stamp > until.stamp).or(Some(until));

@@ -21,8 +21,10 @@ pub const FRAME_BYTES: usize = 4 << 20;
 pub const BODY_BYTES: usize = 64 << 20;
 /// The body of a request, after decompression.
 pub const INFLATED_BODY_BYTES: usize = 256 << 20;
-/// The longest time that a statement may run, whatever timeout it requests.
-pub const STATEMENT_TIME: Duration = Duration::from_secs(600);
+/// The time of a statement without a limit: the most days whose milliseconds fit the 32 bits of a call to a store.
+pub const STATEMENT_TIME: Duration = Duration::from_secs(49 * 24 * 60 * 60);
+/// The time of one step of the cluster's own work, for which no user sets a timeout. It keeps that from waiting for ever.
+pub const INTERNAL_TIME: Duration = Duration::from_secs(600);
 /// The text of one SQL statement.
 pub const STATEMENT_BYTES: usize = 1 << 20;
 /// The number of columns of a table.

@@ -16,7 +16,6 @@ const RETENTION_COLUMN: &str = "retention_column";
 pub const EVOLVE_OPTION: &str = "evolve";
 pub const OPTION_NAMES: [&str; 5] = [SORT_KEY, RETENTION, RETENTION_COLUMN, EVOLVE_OPTION, HISTORY_OPTION];
 
-/// It exceeds the time of the longest statement.
 const DEFAULT_HISTORY: Duration = Duration::from_secs(15 * 60);
 
 const DAY: u64 = 86_400;

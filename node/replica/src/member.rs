@@ -13,7 +13,7 @@ use raftduck_consensus::{Group, Host, HostConfig, Timing, blocking};
 use raftduck_model::meta::Meta;
 use raftduck_model::placement::SplitReport;
 use raftduck_model::{GroupId, Stamp, StoreId};
-use raftduck_txn::Stamper;
+use raftduck_txn::{Holds, Stamper};
 use raftduck_wal::{Room, Wal};
 use raftduck_wire::credential::Credential;
 use raftduck_wire::http::Space;
@@ -126,6 +126,7 @@ pub struct Member {
     pub(crate) budgets: Budgets,
     pub(crate) flow_control: FlowControl,
     pub(crate) settler: Settler,
+    pub(crate) history_holds: Mutex<Holds>,
     pub(crate) wait_queues: WaitQueues,
     pub(crate) split_report: Mutex<SplitReport>,
     pub(crate) cluster_clock: ClusterClock,
@@ -196,6 +197,7 @@ impl Member {
             budgets: Budgets::of_store(config.max_unapplied_bytes),
             flow_control: FlowControl::default(),
             settler: Settler::default(),
+            history_holds: Mutex::default(),
             wait_queues: WaitQueues::default(),
             split_report: Mutex::default(),
             cluster_clock: ClusterClock::default(),

@@ -64,7 +64,7 @@ pub trait RowStore: Send + Sync + 'static {
     /// Checks that a part's rows are valid for the table, so that applying them cannot fail.
     fn check(&self, part: &RowsPart, table: &Table) -> Result<(), InvalidRows>;
 
-    /// Runs a statement over the current rows.
+    /// Starts a statement over the current rows. Returns as soon as later changes cannot affect its result.
     fn query(&self, statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>>;
 }
 

@@ -55,7 +55,7 @@ impl Client {
 
     /// Runs a query that may take long.
     pub(crate) async fn scan(&self, sql: &str) -> Result<BoxStream<'static, Result<RecordBatch, Problem>>, Problem> {
-        let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
+        let options = Options { timeout: Some(limits::INTERNAL_TIME), ..Options::default() };
         Ok(match self.session.execute(&Statement::parse(sql)?, Params::default(), options).await? {
             Outcome::Answer(answer) => answer.batches(),
             _ => Box::pin(stream::empty()),
@@ -70,7 +70,7 @@ impl Client {
     async fn run(&self, sql: &str, values: Values<'_>) -> Result<Outcome, Problem> {
         let params = values.iter().map(|value| Param { text: Some(value.to_string()), kind: None }).collect();
         let statement = Statement::parse(sql)?;
-        let timeout = (!statement.is_read_only()).then_some(limits::STATEMENT_TIME);
+        let timeout = (!statement.is_read_only()).then_some(limits::INTERNAL_TIME);
         self.session.take_notices();
         self.session.execute(&statement, Params::typed(params), Options { timeout, ..Options::default() }).await
     }

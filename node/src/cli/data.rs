@@ -62,9 +62,10 @@ pub(crate) struct SqlOptions {
     /// Prints the time that each statement took.
     #[arg(long)]
     pub timing: bool,
-    /// Seconds that each statement may take, including sending its result.
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = seconds())]
-    pub timeout: u64,
+    /// Seconds that each statement may take, including sending its result; 0 for no limit. Without this,
+    /// statement_timeout applies, which is 60 seconds by default.
+    #[arg(long, value_name = "SECONDS", value_parser = seconds())]
+    pub timeout: Option<u64>,
     #[command(flatten)]
     pub server: ServerOptions,
 }
@@ -76,7 +77,7 @@ pub(crate) fn idempotency_key(text: &str) -> Result<String, String> {
 }
 
 fn seconds() -> clap::builder::RangedU64ValueParser {
-    clap::value_parser!(u64).range(1..=limits::STATEMENT_TIME.as_secs())
+    clap::value_parser!(u64).range(0..=limits::STATEMENT_TIME.as_secs())
 }
 
 #[derive(Args, Debug)]
@@ -141,8 +142,8 @@ pub(crate) struct ExportOptions {
     /// Writes CSV for a spreadsheet: with a byte order mark, and an apostrophe before text that looks like a formula.
     #[arg(long)]
     pub spreadsheet: bool,
-    /// Seconds that it may take.
-    #[arg(long, value_name = "SECONDS", default_value_t = limits::STATEMENT_TIME.as_secs(), value_parser = seconds())]
+    /// Seconds that it may take; 0 for no limit.
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = seconds())]
     pub timeout: u64,
     #[command(flatten)]
     pub server: ServerOptions,
@@ -167,8 +168,8 @@ pub(crate) struct DumpOptions {
     /// A new or empty directory. It gets a Parquet file for each table, schema.sql and restore.sh.
     #[arg(value_name = "DIR")]
     pub folder: PathBuf,
-    /// Seconds that each table may take.
-    #[arg(long, value_name = "SECONDS", default_value_t = limits::STATEMENT_TIME.as_secs(), value_parser = seconds())]
+    /// Seconds that each table may take; 0 for no limit.
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = seconds())]
     pub timeout: u64,
     #[command(flatten)]
     pub server: ServerOptions,

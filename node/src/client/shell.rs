@@ -57,7 +57,7 @@ pub(crate) async fn run(options: SqlOptions, client: Client) -> anyhow::Result<(
     }
     // Not opened before the statements are known, since that empties the file.
     let output = Output::open(options.output.as_deref())?;
-    let (timing, timeout_ms) = (options.timing, options.timeout * 1_000);
+    let (timing, timeout_ms) = (options.timing, options.timeout.map(|seconds| seconds * 1_000));
     let params = options.params.into_iter().map(Value::String).collect();
     let mut session = Session { client, format, output, timing, timeout_ms, settings: String::new(), params };
     let Some(text) = text else {
@@ -106,7 +106,7 @@ pub(crate) async fn script(
     seconds: u64,
     text: &str,
 ) -> anyhow::Result<Output> {
-    let timeout_ms = seconds * 1_000;
+    let timeout_ms = Some(seconds * 1_000);
     let mut session =
         Session { client, format, output, timing: false, timeout_ms, settings: String::new(), params: Vec::new() };
     run_all(&mut session, text, None).await?;

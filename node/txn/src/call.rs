@@ -4,6 +4,7 @@ use raftduck_model::ledger::{LedgerOp, TxnId};
 use raftduck_model::{BodyDigest, KeyDigest, LogIndex, Stamp, TableId};
 use serde::{Deserialize, Serialize};
 
+use crate::holds::Hold;
 use crate::ledger::{HomeRecord, Intent, Status, Verdict};
 use crate::queue::Ticket;
 
@@ -32,6 +33,8 @@ pub enum Call {
     Enqueue(Ticket),
     /// Gives up all places of this [`Ticket::waiter`].
     Dequeue(u64),
+    /// Replaces the [`crate::Holds`] of a gateway, which `holder` tells from the others.
+    Hold { holder: u64, holds: Vec<Hold> },
 }
 
 /// The answers to the calls, in their order.
@@ -51,6 +54,7 @@ pub enum Reply {
     /// The transaction that comes first, if it is another.
     Enqueued(Option<TxnId>),
     Dequeued,
+    Held,
 }
 
 /// A request that has taken effect under an idempotency key.

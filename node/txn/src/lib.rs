@@ -11,6 +11,7 @@
 
 mod call;
 mod coordinator;
+mod holds;
 mod ledger;
 mod queue;
 mod stamper;
@@ -19,6 +20,7 @@ mod visibility;
 
 pub use call::{Call, Committed, Reply, Unsettled};
 pub use coordinator::{Coordinator, Savepoint};
+pub use holds::{Hold, Holds};
 pub use ledger::{
     ABANDONED_AFTER, Effect, HomeRecord, Intent, Ledger, MAX_COMMITS, Status, TableHistory, Update, Verdict,
 };

@@ -88,7 +88,7 @@ impl WaitQueue {
         self.0.retain(|entry| entry.expires > now);
         let ahead = self.ahead_of(waiter, Some(txn), resource, &ticket.claim, now);
         let new =
-            Entry { expires: now + ticket.lifetime.min(limits::STATEMENT_TIME), has_turn: ahead.is_none(), ticket };
+            Entry { expires: now + ticket.lifetime.min(limits::INTERNAL_TIME), has_turn: ahead.is_none(), ticket };
         if let Some(old) = self.0.iter_mut().find(|old| (old.ticket.waiter, old.ticket.resource) == (waiter, resource))
         {
             *old = new;

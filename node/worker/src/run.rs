@@ -29,6 +29,9 @@ use crate::volume::{Volume, VolumeError, retry_while_locked};
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long open calls may take to finish after the last leadership was transferred.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval and timeout of keep-alive pings. So the queries of a gateway that has frozen or vanished end after twice
+/// this time, whatever their timeouts are.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Serves until `stop` is cancelled, then transfers its leaderships to other stores and returns.
 ///
@@ -119,6 +122,8 @@ async fn serve(
     }
     Server::builder()
         .accept_http1(true)
+        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE))
         .initial_stream_window_size(rpc::WINDOW_BYTES)
         .initial_connection_window_size(rpc::CONNECTION_WINDOW_BYTES)
         .http2_max_pending_accept_reset_streams(Some(MAX_PENDING_RESETS))

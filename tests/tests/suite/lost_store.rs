@@ -2,7 +2,7 @@
 //! result if it is harmless.
 
 use anyhow::{Context, Result, ensure};
-use raftduck_model::limits::STATEMENT_TIME;
+use raftduck_model::limits::INTERNAL_TIME;
 use raftduck_tests::cluster::{Cluster, Role, TIMEOUT};
 use raftduck_tests::metrics::Metrics;
 use raftduck_tests::{content, wait};
@@ -20,9 +20,9 @@ const ROWS: u32 = 10_000;
 async fn stress_a_statement_during_which_a_store_ended_is_not_run_on_the_others() -> Result<()> {
     let mut cluster = Cluster::start().await?;
     // Long queries have a low priority, so other tests can hold them up for minutes.
-    let client = cluster.client_of(0, STATEMENT_TIME)?;
+    let client = cluster.client_of(0, INTERNAL_TIME)?;
     content::load(&cluster.retrying_client()?, ROWS).await?;
-    let patient = |sql| SqlRequest { timeout_ms: Some(STATEMENT_TIME.as_millis() as u64), ..SqlRequest::new(sql) };
+    let patient = |sql| SqlRequest { timeout_ms: Some(INTERNAL_TIME.as_millis() as u64), ..SqlRequest::new(sql) };
     let expected = client.query(&patient(PAIRS)).await?.rows;
     let request = patient(SLOW);
     ensure!(!client.metrics().await?.contains("plan=\"ship\"} 1"), "it was shipped before anything ended");

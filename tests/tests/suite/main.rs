@@ -24,6 +24,7 @@ mod indexes;
 mod key_values;
 mod keys;
 mod loads;
+mod long_statements;
 mod lost_store;
 mod machines;
 mod many_workers;

@@ -23,6 +23,7 @@ use crate::catalog::freshness::Freshness;
 use crate::catalog::rounds::VersionRounds;
 use crate::catalog::scope::Scope;
 use crate::catalog::temporary::TemporarySchemas;
+use crate::history_holds::{self, HistoryHolds};
 use crate::insert_queue::InsertQueues;
 use crate::metrics::Metrics;
 use crate::query_log::entries::QueryLog;
@@ -67,6 +68,7 @@ pub struct Shared {
     pub(crate) freshness: Freshness,
     pub audit: AuditQueue,
     pub temporary_schemas: TemporarySchemas,
+    pub history_holds: HistoryHolds,
     pub stores: Arc<Stores>,
     pub table_locks: TableLocks,
     /// Requests for a named lock take one of these, by its hash. At once, all but one would have to try again.
@@ -100,7 +102,7 @@ impl Control {
         let stores = Arc::new(Stores::new(config.credential.clone()));
         let metrics = Arc::new(Metrics::new().context("the metrics cannot be set up")?);
         let running = Arc::new(RunningQueries::default());
-        let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop);
+        let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop.clone());
         let shared = Shared {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
             view,
@@ -109,6 +111,7 @@ impl Control {
             freshness: Freshness::default(),
             audit: AuditQueue::default(),
             temporary_schemas: TemporarySchemas::default(),
+            history_holds: HistoryHolds::default(),
             table_locks: TableLocks::default(),
             lock_turns: Default::default(),
             insert_queues: InsertQueues::default(),
@@ -126,7 +129,10 @@ impl Control {
             locations: config.locations.clone(),
             archive: ArchiveView::new(config.archive.clone()),
         };
-        Ok((Arc::new(shared.into()), following))
+        let control = Self::from(shared);
+        let renewal = history_holds::renew(control.clone());
+        tokio::spawn(async move { stop.run_until_cancelled(renewal).await });
+        Ok((Arc::new(control), following))
     }
 
     pub fn within(&self, transaction: Option<Arc<impl Scope + 'static>>) -> Self {
@@ -193,6 +199,7 @@ impl Control {
             freshness: Freshness::default(),
             audit: AuditQueue::default(),
             temporary_schemas: TemporarySchemas::default(),
+            history_holds: HistoryHolds::default(),
             table_locks: TableLocks::default(),
             lock_turns: Default::default(),
             insert_queues: InsertQueues::default(),

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftduck_model::ledger::{LedgerOp, Owner, TxnId};
-use raftduck_model::{PartitionId, Stamp};
+use raftduck_model::{PartitionId, Stamp, limits};
 use raftduck_txn::{ABANDONED_AFTER, Call, Coordinator, Reply, Verdict};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::route::{AppendError, Router};
 
 /// A shorter transaction costs its home one entry. From its first renewal on, it is listed and can be ended.
 const FIRST_RENEWAL: Duration = Duration::from_secs(1);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
-/// A transaction is rolled back this long after its first write.
+/// A transaction is rolled back this long after its first write, unless [`Keeper::needed_until`] is later.
 pub(crate) const MAX_AGE: Duration = Duration::from_secs(12 * 60 * 60);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -59,7 +59,8 @@ impl Party {
     pub(crate) fn stand_in(router: Router, owner: Owner, home: PartitionId) -> Self {
         let (id, state) = (new_id(home, false), watch::Sender::default());
         let (coordinator, has_record) = (Arc::new(Mutex::new(Coordinator::new(id))), Arc::default());
-        tokio::spawn(Keeper { router, coordinator, owner, state: state.clone(), has_record, cleans_up: true }.run());
+        let needed_until = Arc::new(Mutex::new(Instant::now() + limits::STATEMENT_TIME));
+        tokio::spawn(Keeper { router, needed_until, coordinator, owner, state: state.clone(), has_record, cleans_up: true }.run());
         Self { id, state }
     }
 }
@@ -70,6 +71,8 @@ pub(crate) struct Keeper {
     pub owner: Owner,
     pub state: watch::Sender<State>,
     pub has_record: Arc<AtomicBool>,
+    /// The latest deadline of the statements that have written in it.
+    pub needed_until: Arc<Mutex<Instant>>,
     /// False if other gateways may go on with the transaction.
     pub cleans_up: bool,
 }
@@ -81,7 +84,7 @@ impl Keeper {
         tokio::select! {
             () = self.keep_alive() => {}
             _ = ended.wait_for(is_over) => {}
-            () = sleep(MAX_AGE) => { State::end(&self.state, State::RolledBack); }
+            () = too_old(Instant::now() + MAX_AGE, &self.needed_until) => { State::end(&self.state, State::RolledBack); }
         }
         if *self.state.borrow() != State::RolledBack || !self.cleans_up {
             return;
@@ -130,6 +133,17 @@ impl Keeper {
     }
 }
 
+/// Returns at `end`, or later if the transaction is still needed then.
+async fn too_old(mut end: Instant, needed_until: &Mutex<Instant>) {
+    loop {
+        sleep_until(end).await;
+        end = *needed_until.lock();
+        if end <= Instant::now() {
+            return;
+        }
+    }
+}
+
 pub(crate) fn verdict(reply: Reply) -> Option<Verdict> {
     if let Reply::Verdict(verdict) = reply { Some(verdict) } else { None }
 }
@@ -139,4 +153,16 @@ pub(crate) fn verdict(reply: Reply) -> Option<Verdict> {
 pub(crate) fn new_id(home: PartitionId, is_named: bool) -> TxnId {
     let millis = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     TxnId { home, number: millis << u32::BITS | u64::from(rand::random::<u32>() << 1) | u64::from(is_named) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_transaction_is_not_too_old_while_its_statement_has_time() {
+        let (now, pause) = (Instant::now(), Duration::from_millis(20));
+        too_old(now, &Mutex::new(now)).await;
+        assert!(timeout_at(Instant::now() + pause, too_old(now, &Mutex::new(now + MAX_AGE))).await.is_err());
+    }
 }

@@ -9,6 +9,7 @@ pub mod audit;
 pub mod catalog;
 pub mod control;
 mod figures;
+pub mod history_holds;
 mod insert_queue;
 mod keeper;
 pub mod keys;

@@ -70,6 +70,8 @@ pub struct Transaction {
     statement_start: Mutex<Savepoint>,
     /// Whether its home may have a record of it.
     has_record: Arc<AtomicBool>,
+    /// See [`Keeper::needed_until`].
+    needed_until: Arc<Mutex<Instant>>,
     /// The size of its parts that can block others: those that delete rows or have primary keys.
     contended_bytes: AtomicUsize,
     draft: Mutex<Draft>,
@@ -136,6 +138,7 @@ impl Transaction {
             tables: Mutex::default(),
             statement_start: Mutex::default(),
             has_record: Arc::default(),
+            needed_until: Arc::new(Mutex::new(Instant::now())),
             contended_bytes: AtomicUsize::new(0),
             draft: Mutex::default(),
             registered: OnceCell::new(),
@@ -180,8 +183,15 @@ impl Transaction {
             owner: self.owner.clone(),
             state: self.state.clone(),
             has_record: self.has_record.clone(),
+            needed_until: self.needed_until.clone(),
             cleans_up: self.request.is_none(),
         }
+    }
+
+    /// Keeps its age from ending it before a statement's deadline.
+    fn keep_until(&self, deadline: Instant) {
+        let mut until = self.needed_until.lock();
+        *until = deadline.max(*until);
     }
 
     /// Tells its home that it is alive.
@@ -198,6 +208,7 @@ impl Transaction {
 
     /// Makes sure that its home has a record of it, by which others can tell that it is open.
     async fn register(&self, deadline: Instant) -> Result<TxnId, WriteError> {
+        self.keep_until(deadline);
         let register = || async {
             let partitions = self.control.view().meta.bucket_count().ok_or(WriteError::NotReady)?;
             let txn = self.coordinator(PartitionId(rand::random_range(1..=partitions.get()))).lock().id();

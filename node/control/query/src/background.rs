@@ -17,9 +17,9 @@ use crate::prepare::clock;
 use crate::{Options, Params, RequestContext, Snapshot, Statement, StatementError, StatementRequest};
 
 impl StatementRequest {
-    /// The request for work that nobody waits for. It may take as long as any statement.
+    /// The request for work that nobody waits for.
     pub fn background(bodies: &Bodies) -> Result<Self, Problem> {
-        let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
+        let options = Options { timeout: Some(limits::INTERNAL_TIME), ..Options::default() };
         let call = RequestContext::of(Bearer::new(Caller::Jobs, Role::Write), Meter::default());
         let call = RequestContext { room: bodies.growing(Caller::Jobs, 0)?, ..call };
         Ok(Self::new(&Statement::parse("SELECT 1")?, Params::default(), &options, call)?)

@@ -10,7 +10,7 @@ use raftduck_duckdb::{CreateError, Fault, ParseError, ProcessError, QueryError, 
 use raftduck_model::PartitionId;
 use raftduck_model::access::AccessError;
 use raftduck_model::meta::MetaError;
-use raftduck_request::answer::{ResultError, without_echo};
+use raftduck_request::answer::{ResultError, TimeLimit, without_echo};
 use raftduck_sql::{BindError, CheckError, HeadError, PlanError, TreeError};
 
 use crate::hidden_columns;
@@ -99,7 +99,7 @@ pub enum StatementError {
         again: Duration,
     },
     #[error("the statement was given up after {millis} ms")]
-    Timeout { millis: u64 },
+    Timeout { millis: u64, limit: TimeLimit },
     #[error("the statement was cancelled before it wrote anything")]
     Cancelled,
     #[error("{0}")]
@@ -219,7 +219,7 @@ impl From<ResultError> for StatementError {
             ResultError::Lost(why) => Self::NoQuorum(format!("the rows did not all come: {why}")),
             ResultError::Statement(why) => Self::statement(why),
             ResultError::Resources(why) => Self::Resources(why),
-            ResultError::Timeout { millis } => Self::Timeout { millis },
+            ResultError::Timeout { millis, limit } => Self::Timeout { millis, limit },
             ResultError::Cancelled => Self::Cancelled,
         }
     }

@@ -9,19 +9,20 @@ use futures::future::BoxFuture;
 use raftduck_cluster::audit::UsedObjects;
 use raftduck_cluster::catalog::temporary::TemporarySchema;
 use raftduck_cluster::control::Control;
+use raftduck_cluster::history_holds::HistoryHold;
 use raftduck_cluster::transaction::Transaction;
 use raftduck_duckdb::{ProcessError, cast_sql, in_time_zone};
 use raftduck_formats::{MemoryReserver, ReserveError};
 use raftduck_model::catalog::{DatabaseName, Target};
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::ledger::TxnId;
-use raftduck_model::{BodyDigest, ColumnType, Stamp, StoreId, Table, TableId, limits};
-use raftduck_request::answer::ResultError;
+use raftduck_model::{BodyDigest, ColumnType, Stamp, StoreId, Table, TableId};
+use raftduck_request::answer::{ResultError, TimeLimit};
 use raftduck_request::caller::{Bearer, Caller, Reservation, TokenLimits};
 use raftduck_request::meter::Meter;
 use raftduck_request::notice::Notices;
 use raftduck_request::problem::Problem;
-use raftduck_request::settings::Settings;
+use raftduck_request::settings::{Settings, allowed_time};
 use raftduck_sql::{Clock, ParsedStatement};
 use raftduck_wire::http::{Consistency, Partial, RowsAnswer};
 use raftduck_wire::proto::store::PartitionBound;
@@ -53,7 +54,7 @@ pub struct Options {
     /// With a key, that of the script which has the statement.
     pub script_digest: BodyDigest,
     pub max_rows: Option<u64>,
-    /// Without one, the session's `statement_timeout` applies.
+    /// Zero means no limit. Without one, the session's `statement_timeout` applies.
     pub timeout: Option<Duration>,
     pub consistency: Consistency,
     /// Whether the result may leave out partitions that are unavailable.
@@ -94,6 +95,8 @@ pub struct RequestContext {
     pub settings: Arc<Settings>,
     /// The transaction whose writes the statement sees, and adds to.
     pub transaction: Option<Arc<Transaction>>,
+    /// Keeps the history of the tables that the statement reads.
+    pub history: HistoryHold,
     pub notices: Notices,
     pub objects: UsedObjects,
     pub target: Option<Arc<Target>>,
@@ -124,6 +127,7 @@ impl RequestContext {
             temporary: Arc::default(),
             settings: Arc::default(),
             transaction: None,
+            history: HistoryHold::default(),
             notices: Notices::default(),
             objects: UsedObjects::default(),
             target: None,
@@ -173,6 +177,8 @@ pub struct StatementRequest {
     pub partial: Partial,
     pub max_rows: Option<u64>,
     pub timeout: Duration,
+    /// What has set the timeout.
+    pub time_limit: TimeLimit,
     pub deadline: Instant,
     pub call: RequestContext,
     /// If set, the query reads only the partitions that this store leads.
@@ -195,12 +201,7 @@ impl StatementRequest {
         let head = statement.head().ok_or_else(|| {
             StatementError::refused(format!("{} is not supported here", statement.tag()), "send it in a script")
         })?;
-        let timeout = options.timeout.or(call.settings.statement_timeout()).unwrap_or(Options::USUAL_TIMEOUT);
-        if timeout.is_zero() || timeout > limits::STATEMENT_TIME {
-            let longest = limits::STATEMENT_TIME.as_millis();
-            return Err(StatementError::Request(format!("timeout_ms must be between 1 and {longest}")));
-        }
-        let timeout = call.bounds.time.map_or(timeout, |most| timeout.min(most));
+        let (timeout, time_limit) = timeout_of(options, &call);
         if options.max_rows == Some(0) {
             return Err(StatementError::Request("max_rows must be at least 1; LIMIT 0 gives the columns alone".into()));
         }
@@ -217,6 +218,7 @@ impl StatementRequest {
             partial: if options.allows_partial { Partial::Allow } else { Partial::Deny },
             max_rows: options.max_rows,
             timeout,
+            time_limit,
             deadline: call.meter.arrived() + timeout,
             call,
             led_by: options.led_by,
@@ -264,7 +266,7 @@ impl StatementRequest {
     }
 
     pub fn timeout_error(&self) -> StatementError {
-        StatementError::Timeout { millis: self.timeout.as_millis() as u64 }
+        StatementError::Timeout { millis: self.timeout.as_millis() as u64, limit: self.time_limit }
     }
 
     /// Converts the error of an answer that broke off. At the deadline, an answer ends like that of a lost store.
@@ -311,5 +313,42 @@ impl StatementRequest {
     pub fn record_plan(&self, control: &Control, plan: &'static str) {
         self.call.meter.plan(plan);
         control.metrics.statement(plan, self.call.meter.elapsed());
+    }
+}
+
+/// The time that a statement gets, and what sets it.
+fn timeout_of(options: &Options, call: &RequestContext) -> (Duration, TimeLimit) {
+    let wanted = match options.timeout {
+        Some(timeout) => (allowed_time(timeout), TimeLimit::Request),
+        None => (call.settings.statement_timeout().unwrap_or(Options::USUAL_TIMEOUT), TimeLimit::Setting),
+    };
+    call.bounds.time.filter(|most| *most <= wanted.0).map_or(wanted, |most| (most, TimeLimit::Quota))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftduck_model::limits::STATEMENT_TIME;
+
+    use super::*;
+    use crate::testkit;
+
+    #[test]
+    fn a_request_overrides_the_setting_and_a_quota_caps_both() {
+        let hours = |hours: u64| Duration::from_secs(hours * 3_600);
+        for (request, setting, quota, expected) in [
+            (None, None, None, (Options::USUAL_TIMEOUT, TimeLimit::Setting)),
+            (None, Some("5h"), Some(6), (hours(5), TimeLimit::Setting)),
+            (Some(0), Some("5h"), None, (STATEMENT_TIME, TimeLimit::Request)),
+            (Some(9_999), None, None, (STATEMENT_TIME, TimeLimit::Request)),
+            (Some(0), None, Some(2), (hours(2), TimeLimit::Quota)),
+            (None, Some("0"), Some(2), (hours(2), TimeLimit::Quota)),
+        ] {
+            let mut call = testkit::call();
+            call.bounds.time = quota.map(hours);
+            if let Some(setting) = setting {
+                Arc::make_mut(&mut call.settings).set("statement_timeout", setting).unwrap();
+            }
+            assert_eq!(timeout_of(&Options { timeout: request.map(hours), ..Options::default() }, &call), expected);
+        }
     }
 }

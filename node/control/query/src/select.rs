@@ -90,6 +90,8 @@ impl<'a> Execution<'a> {
             return Err(error);
         }
         self.check_not_replaced(&query)?;
+        let tables = query.facts.tables.keys().filter_map(|id| query.catalog.tables.get(id));
+        self.control.history_holds.hold(&asked.call.history, tables.map(hidden_columns::stored_id));
         // Changes from stores without a common snapshot would have gaps.
         let consistency = if query.has_time_travel() { Consistency::Linearizable } else { asked.consistency };
         let splits = query.catalog.splits();

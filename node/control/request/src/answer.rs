@@ -92,9 +92,19 @@ pub enum ResultError {
     #[error("the result was cut off: {0}")]
     Resources(String),
     #[error("the result was cut off after {millis} ms")]
-    Timeout { millis: u64 },
+    Timeout { millis: u64, limit: TimeLimit },
     #[error("the result was cut off: the query was cancelled")]
     Cancelled,
+}
+
+/// What has set a statement's timeout.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TimeLimit {
+    Request,
+    /// The session's `statement_timeout`, which may be the user's default.
+    Setting,
+    /// A role's `max_time`, or a token's `time=`.
+    Quota,
 }
 
 impl From<ResultError> for Problem {
@@ -103,9 +113,23 @@ impl From<ResultError> for Problem {
             ResultError::Lost(why) => Self::no_leader(format!("the rows did not all come: {why}")),
             ResultError::Statement(why) => Self::new(Code::BadStatement, without_echo(&why)),
             ResultError::Resources(why) => Self::out_of_memory(why),
-            ResultError::Timeout { millis } => {
-                Self::new(Code::StatementTimeout, format!("the statement was given up after {millis} ms"))
-                    .hint("ask for less, or give it more time, if its token may: timeout_ms, or raftduck sql --timeout")
+            ResultError::Timeout { millis, limit } => {
+                let (which, hint) = match limit {
+                    TimeLimit::Request => (
+                        "the timeout of its request",
+                        "ask for less, or give it more time: timeout_ms, or raftduck sql --timeout; 0 means no limit",
+                    ),
+                    TimeLimit::Setting => (
+                        "its statement_timeout",
+                        "ask for less, or give it more time: SET statement_timeout = '1h', or timeout_ms; 0 means no limit",
+                    ),
+                    TimeLimit::Quota => (
+                        "the most that its role or token allows",
+                        "ask for less, or have an admin raise the role's max_time, or the token's time=",
+                    ),
+                };
+                Self::new(Code::StatementTimeout, format!("the statement was given up after {millis} ms, {which}"))
+                    .hint(hint)
             }
             ResultError::Cancelled => {
                 Self::new(Code::Cancelled, "the statement was cancelled before it wrote anything")

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jiff::{SignedDuration, Span, SpanRelativeTo};
+use jiff::{Span, SpanRelativeTo};
 use raftduck_model::limits;
 use raftduck_sql::token::{Kind, Token, scan};
 
@@ -207,17 +207,24 @@ fn switch(text: &str) -> Option<String> {
     }
 }
 
-/// A number alone means milliseconds, and zero as long as a statement may take.
+/// A number alone means milliseconds.
+fn duration(text: &str) -> Option<Duration> {
+    let with_unit = || text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
+    text.parse().ok().map(Duration::from_millis).or_else(|| Duration::try_from(with_unit()?).ok())
+}
+
+/// The time that a timeout allows. Zero means no limit.
+pub fn allowed_time(timeout: Duration) -> Duration {
+    if timeout.is_zero() { limits::STATEMENT_TIME } else { timeout.min(limits::STATEMENT_TIME) }
+}
+
 fn timeout(text: &str) -> Option<Duration> {
-    let with_unit = || Duration::try_from(text.parse::<SignedDuration>().ok()?).ok();
-    let time = text.parse().ok().map(Duration::from_millis).or_else(with_unit)?;
-    Some(if time.is_zero() { limits::STATEMENT_TIME } else { time.min(limits::STATEMENT_TIME) })
+    duration(text).map(allowed_time)
 }
 
 /// A time as its number of milliseconds.
 fn millis(text: &str) -> Option<String> {
-    let with_unit = || text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
-    text.parse::<u64>().ok().or_else(|| with_unit()?.as_millis().try_into().ok()).map(|millis| millis.to_string())
+    duration(text).map(|time| time.as_millis().to_string())
 }
 
 fn time_zone(text: &str) -> Option<String> {
@@ -274,5 +281,20 @@ mod tests {
             assert_eq!(settings.set(name, value).ok().and_then(|()| settings.get(name)), expected, "{name} {value}");
         }
         assert_eq!(schemas("\"a,b\", raftduck.c").unwrap(), ["a,b", "c"]);
+    }
+
+    #[test]
+    fn timeouts_may_be_long_and_zero_is_no_limit() {
+        let hours = |hours: u64| Some(Duration::from_secs(hours * 3_600));
+        for (value, limit) in
+            [("7200000", hours(2)), ("180min", hours(3)), ("2d", hours(48)), ("0", None), ("99d", None)]
+        {
+            let mut settings = Settings::default();
+            settings.set("statement_timeout", value).unwrap();
+            settings.set("lock_timeout", value).unwrap();
+            assert_eq!(settings.statement_timeout(), limit.or(Some(limits::STATEMENT_TIME)), "{value}");
+            assert_eq!(settings.lock_timeout(), limit, "{value}");
+        }
+        assert!(u32::try_from(limits::STATEMENT_TIME.as_millis()).is_ok());
     }
 }

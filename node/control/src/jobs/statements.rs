@@ -14,7 +14,6 @@ use raftduck_cluster::query_log::Logged;
 use raftduck_cluster::view::ClusterView;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_jobs::{Call, JobId, Reply, Request};
-use raftduck_model::limits;
 use raftduck_query::{
     Options, Params, RequestContext, Statement, StatementError, StatementOutcome, StatementRequest, Statements,
 };
@@ -55,6 +54,8 @@ const CUT_OFF_PAUSE: Duration = LEASE.saturating_mul(2);
 const STORE_ENDED_DELAY_MS: u64 = 60_000;
 /// How long the query of a new schedule may take to be planned. If it takes longer, it is accepted.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The `statement_timeout` of a job that sets none.
+const DEFAULT_TIMEOUT: &str = "10min";
 
 /// The parts of the gateway that queued statements share with those of requests.
 pub(crate) struct Runner {
@@ -227,7 +228,7 @@ async fn run_statement(
     runner: &Runner,
     job: &JobInfo,
     payload: &Payload,
-    context: RequestContext,
+    mut context: RequestContext,
 ) -> Result<Value, Problem> {
     if failure::was_requeued_after_cut(job) {
         let refusal = Problem::new(Code::BadRequest, WriteError::Unfinished.to_string());
@@ -236,15 +237,16 @@ async fn run_statement(
     let export =
         payload.export.as_ref().map(|name| export::File::new(runner.exports.as_deref(), name, job)).transpose()?;
     let params = Params::from_value(&params(payload.statement.sql(), job.period.as_ref()))?;
-    let timeout = context.settings.statement_timeout().unwrap_or(limits::STATEMENT_TIME);
-    let options = Options { timeout: Some(timeout), ..Options::default() };
+    if context.settings.statement_timeout().is_none() {
+        Arc::make_mut(&mut context.settings).set("statement_timeout", DEFAULT_TIMEOUT)?;
+    }
     let call = RequestContext {
         key: Some(format!("job-{}", job.id)),
         cut_short: failure::is_partly_done(job),
         room: runner.bodies.growing(Caller::Jobs, 0)?,
         ..context
     };
-    let asked = StatementRequest::new(&payload.statement, params, &options, call)?;
+    let asked = StatementRequest::new(&payload.statement, params, &Options::default(), call)?;
     let answer = match (statement::run(&runner.control, &runner.statements, &asked).await?, export) {
         (StatementOutcome::Answer(answer), Some(file)) => return file.write(answer).await,
         // A payload has no query without a file.

@@ -146,7 +146,7 @@ impl Session {
             SessionStatement::RollbackTo(_) => {
                 if let Some(started) = self.in_transaction(|open| open.started.clone()).flatten() {
                     started.check_alive()?;
-                    started.undo_failed(Instant::now() + limits::STATEMENT_TIME).await?;
+                    started.undo_failed(Instant::now() + limits::INTERNAL_TIME).await?;
                 }
             }
             SessionStatement::ShowTransaction(id) => rows = Some(self.show_transaction(id.as_deref()).await?),

@@ -37,7 +37,7 @@ impl Session {
             (open.is_explicit, open.started) = (true, Some(started.clone()));
         }
         if let Some(sql) = &request.sql {
-            let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
+            let options = Options { timeout: Some(limits::INTERNAL_TIME), ..Options::default() };
             self.run_script(sql, Params::default(), options).await?;
             self.store_held(None, false).await?;
         }

@@ -128,6 +128,7 @@ impl Session {
     /// For a write that may wait. A short `statement_timeout` limits only its waits: the rows may be those of many statements.
     fn write_deadline(&self) -> Instant {
         let allowed = self.0.state.lock().settings().statement_timeout().unwrap_or_default();
+        let allowed = self.bearer().bounds.time.map_or(allowed, |most| allowed.min(most));
         self.gateway().control.deadline().max(Instant::now() + allowed)
     }
 

@@ -90,7 +90,7 @@ impl Session {
         Box::pin(self.to_end(async move {
             let statement = Statement::parse(&format!("DELETE FROM {}", table.qualified_name().sql()))?;
             let asked =
-                &session.join(session.read_request(&statement, Params::default(), limits::STATEMENT_TIME)?).await?;
+                &session.join(session.read_request(&statement, Params::default(), limits::INTERNAL_TIME)?).await?;
             asked.call.bearer.check_name(&table.qualified_name())?;
             let work = Execution { control: &session.control(), statements: &session.gateway().statements, asked };
             let transaction = asked.call.transaction.as_ref().ok_or(WriteError::Aborted)?;
@@ -118,7 +118,7 @@ impl Session {
         sql: &'a str,
     ) -> BoxFuture<'a, Result<RecordBatch, Problem>> {
         Box::pin(async move {
-            let mut asked = self.read_request(&Statement::parse(sql)?, Params::default(), limits::STATEMENT_TIME)?;
+            let mut asked = self.read_request(&Statement::parse(sql)?, Params::default(), limits::INTERNAL_TIME)?;
             asked.max_rows = None;
             let work = Execution { control: &self.control(), statements: &self.gateway().statements, asked: &asked };
             let (local, mut whole) = (local_table(&table.columns), SplicedSql::numbering(sql));

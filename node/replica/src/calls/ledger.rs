@@ -128,7 +128,9 @@ impl Leader<'_> {
                 (least, Reply::Open(records))
             }
             Call::Await(holder) => return Ok(Reply::Awaited(wait_for(member, rows, holder, patience).await)),
-            Call::Enqueue(_) | Call::Dequeue(_) if !local.is_ready() => return Err(not_leader(local)),
+            Call::Enqueue(_) | Call::Dequeue(_) | Call::Hold { .. } if !local.is_ready() => {
+                return Err(not_leader(local));
+            }
             Call::Enqueue(ticket) => {
                 return Ok(Reply::Enqueued(
                     member.wait_queues.enqueue(local.id(), ticket, Instant::now() + patience).await,
@@ -137,6 +139,10 @@ impl Leader<'_> {
             Call::Dequeue(waiter) => {
                 member.wait_queues.dequeue(local.id(), waiter);
                 return Ok(Reply::Dequeued);
+            }
+            Call::Hold { holder, holds } => {
+                member.history_holds.lock().renew(holder, &holds, Instant::now().into_std());
+                return Ok(Reply::Held);
             }
             Call::Status { txns, closed } => {
                 let least = if let Some(stamp) = closed { self.close(stamp).await? } else { self.catch_up().await? };

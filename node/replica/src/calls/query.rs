@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use raftduck_model::meta::{Meta, TableStatus};
-use raftduck_model::{GroupId, LogIndex, PartitionId, Stamp, Table, TableId, limits};
+use raftduck_model::{GroupId, LogIndex, PartitionId, Stamp, Table, TableId};
 use raftduck_txn::Visibility;
 use raftduck_wire::proto::store::query_error::Code;
 use raftduck_wire::proto::store::{
@@ -31,13 +31,24 @@ const CATCH_UP: Duration = Duration::from_secs(2);
 /// The frames of the answer: a start, batches and an end. An error may come at any point.
 pub(crate) async fn query(member: &Member, request: QueryRequest) -> BoxStream<'static, QueryFrame> {
     match start(member, request).await {
-        Ok(answer) => answer.frames,
+        Ok(answer) => with_first_rows(answer.frames).await,
         Err(error) => stream::iter([QueryFrame { frame: Some(query_frame::Frame::Error(error)) }]).boxed(),
     }
 }
 
+/// Waits for the frame that follows an answer's start, since the gateway can do nothing before. So a short answer is
+/// sent as a whole. When the frames were sent one by one, they woke both processes while the query still needed a
+/// processor.
+async fn with_first_rows(frames: BoxStream<'static, QueryFrame>) -> BoxStream<'static, QueryFrame> {
+    let mut frames = frames.fuse();
+    let first: Vec<QueryFrame> = frames.by_ref().take(2).collect().await;
+    stream::iter(first).chain(frames).boxed()
+}
+
+/// Returns once the statement has its view of the rows, and that is checked. The first rows may take hours more, in
+/// which a split or an expiry of history does it no harm.
 async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer, QueryError> {
-    let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.into()).min(limits::STATEMENT_TIME);
+    let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.into());
     let tables = request.tables.iter().map(|text| table(text)).collect::<Result<Vec<_>, _>>()?;
     let given = std::mem::take(&mut request.given).into_iter().map(|given| Ok((table(&given.table)?, given.rows)));
     let given = given.collect::<Result<_, QueryError>>()?;
@@ -247,4 +258,24 @@ fn not_here(partitions: Vec<u32>) -> QueryError {
 fn not_ready(groups: &[GroupId]) -> QueryError {
     let detail = "partitions have no leader, or are too far behind here".to_owned();
     QueryError { partitions: groups.iter().map(|group| group.0).collect(), ..failure(Code::NotReady, detail) }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use raftduck_wire::proto::store::QueryEnd;
+    use raftduck_wire::proto::store::query_frame::Frame;
+
+    use super::*;
+
+    #[test]
+    fn an_answer_does_not_leave_before_its_first_rows() {
+        let all = [Frame::Start(QueryStart::default()), Frame::Batch(vec![1].into()), Frame::End(QueryEnd::default())];
+        let all = all.map(|frame| QueryFrame { frame: Some(frame) });
+        let [first, ..] = all.clone();
+        let begun = stream::iter([first]).chain(stream::pending());
+        assert!(with_first_rows(begun.boxed()).now_or_never().is_none());
+        let frames = with_first_rows(stream::iter(all.clone()).boxed()).now_or_never().unwrap();
+        assert_eq!(frames.collect::<Vec<_>>().now_or_never().unwrap(), all);
+    }
 }

@@ -34,6 +34,8 @@ const BATCH: usize = 512;
 const LOCAL_LOOKUP_TIME: Duration = Duration::from_secs(1);
 /// A new leader's log time continues from the last entry. So while something has to grow old, entries are this frequent.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// A new leader lets no history expire for this long, in which gateways renew their holds there.
+const HOLD_GRACE: Duration = Duration::from_secs(5);
 
 /// A partition that this store leads, and its log time.
 struct Led {
@@ -201,10 +203,13 @@ async fn end_draft(member: &Member, home: &Led, txn: TxnId, begun: Stamp) {
 }
 
 async fn sweep_all(member: &Member) {
+    let mut led_since = BTreeMap::<PartitionId, Instant>::new();
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
-        let led = led(member);
-        let mut calls: Calls = led.iter().flat_map(|led| expiries(member, led)).collect();
+        let (led, now) = (led(member), Instant::now());
+        led_since = led.iter().map(|led| (led.id, led_since.get(&led.id).copied().unwrap_or(now))).collect();
+        let knows_holds = |led: &&Led| led_since.get(&led.id).is_some_and(|since| now >= *since + HOLD_GRACE);
+        let mut calls: Calls = led.iter().filter(knows_holds).flat_map(|led| expiries(member, led)).collect();
         calls.extend(
             led.iter().filter(|led| led.needs_tick()).map(|led| propose(led.id, LedgerOp::Tick, Stamp::default())),
         );
@@ -235,7 +240,8 @@ fn expiries(member: &Member, led: &Led) -> Calls {
             // A draft that changes the time may commit or roll back.
             Some(stored) => {
                 let committed = meta.tables.get(&table).unwrap_or(stored);
-                history.due(led.now, stored.history_time().max(committed.history_time()))?
+                let held = member.history_holds.lock().extension(table, Instant::now().into_std());
+                history.due(led.now, stored.history_time().max(committed.history_time()).saturating_add(held))?
             }
             None if meta.is_purged(table) && !led.rows.tables().contains(&table) => Stamp::MAX,
             None => return None,

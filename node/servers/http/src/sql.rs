@@ -208,7 +208,7 @@ pub(super) fn about_open() -> Operation {
         .query("spreadsheet", "boolean", "Writes CSV in which a spreadsheet takes no text for a formula")
         .query("consistency", "string", "`linearizable` or `stale`")
         .query("max_rows", "integer", "The most rows to return")
-        .query("timeout_ms", "integer", "The query is cancelled after this time")
+        .query("timeout_ms", "integer", "The query is cancelled after this time; 0 means no limit")
         .reads()
         .fails(&[Code::Cancelled])
         .answers::<SqlAnswer>("Its rows")

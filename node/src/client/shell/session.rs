@@ -32,8 +32,8 @@ pub(super) struct Session {
     pub(super) output: Output,
     /// Whether the time of each statement is printed.
     pub(super) timing: bool,
-    /// The time limit of each statement.
-    pub(super) timeout_ms: u64,
+    /// The time limit of each statement. Without one, `statement_timeout` applies.
+    pub(super) timeout_ms: Option<u64>,
     /// The values of each statement's parameters.
     pub(super) params: Vec<Value>,
     /// The SET statements so far. They precede each statement, since a server keeps nothing between requests.
@@ -84,7 +84,7 @@ impl Session {
         let sql = &format!("{}{sql}", self.settings);
         let with_statement = |error| StatementError::new(sql, error);
         let params = self.params.clone();
-        let request = SqlRequest { timeout_ms: Some(self.timeout_ms), params, ..SqlRequest::new(sql) };
+        let request = SqlRequest { timeout_ms: self.timeout_ms, params, ..SqlRequest::new(sql) };
         let statistics = match self.format.media_type().filter(|_| has_rows) {
             Some(media) => {
                 let request = SqlRequest { spreadsheet: self.format == Format::SpreadsheetCsv, ..request };
@@ -249,7 +249,7 @@ mod tests {
             format: Format::Table,
             output,
             timing: false,
-            timeout_ms: 1_000,
+            timeout_ms: None,
             params: Vec::new(),
             settings: Default::default(),
         };

@@ -4,7 +4,6 @@ use std::time::Instant;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
-use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use raftduck_duckdb::{QueryError, QueryTable};
 use raftduck_engine::{Damage, QuerySpec, QueryStream, Store};
@@ -98,7 +97,7 @@ pub(crate) async fn query(
         }
         _ => frames(answer, damage, encode).boxed(),
     };
-    Ok(QueryAnswer { applied, without_rows, frames: with_first_rows(frames).await })
+    Ok(QueryAnswer { applied, without_rows, frames })
 }
 
 /// Whether this replica has applied the last change that the earlier answer had, and no later one, and whether the
@@ -112,15 +111,6 @@ fn holds(premise: &Premise, engine: &Store, statement: &Statement) -> bool {
         && engine.last_changes(&ids, &[partition]).get(&partition).is_some_and(|last| last.0 <= premise.applied)
         && !statement.unapplied.iter().any(|append| append.partition == partition && ids.contains(&append.table))
         && tables.is_some_and(|tables| engine.is_applied_state(&statement.visibility, &tables, &[partition]))
-}
-
-/// Waits for the frame that follows an answer's start, since the gateway can do nothing before. So a short answer is
-/// sent as a whole. When the frames were sent one by one, they woke both processes while the query still needed a
-/// processor.
-async fn with_first_rows(frames: BoxStream<'static, QueryFrame>) -> BoxStream<'static, QueryFrame> {
-    let mut frames = frames.fuse();
-    let first: Vec<QueryFrame> = frames.by_ref().take(2).collect().await;
-    stream::iter(first).chain(frames).boxed()
 }
 
 type Encode = fn(&RecordBatch) -> Pieces;
@@ -198,8 +188,6 @@ fn failure(error: &QueryError, damage: &Damage) -> store::QueryError {
 mod tests {
     use std::path::Path;
 
-    use futures::FutureExt;
-
     use super::*;
 
     #[test]
@@ -208,15 +196,5 @@ mod tests {
         let code = |why: &str| failure(&QueryError::Store(why.to_owned()), &damage).code();
         assert_eq!(code("IO Error: Corrupt database file: computed checksum 1 does not match 2"), Code::NotReady);
         assert_eq!(code("INTERNAL Error: an assertion failed"), Code::Internal);
-    }
-
-    #[test]
-    fn an_answer_does_not_leave_before_its_first_rows() {
-        let all = [Frame::Start(start()), Frame::Batch(vec![1].into()), Frame::End(QueryEnd::default())].map(frame);
-        let [first, ..] = all.clone();
-        let begun = stream::iter([first]).chain(stream::pending());
-        assert!(with_first_rows(begun.boxed()).now_or_never().is_none());
-        let frames = with_first_rows(stream::iter(all.clone()).boxed()).now_or_never().unwrap();
-        assert_eq!(frames.collect::<Vec<_>>().now_or_never().unwrap(), all);
     }
 }

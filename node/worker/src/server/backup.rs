@@ -47,7 +47,7 @@ pub(super) fn answer(
             served = call.serve(requests).boxed() => served.err(),
             () = call.responses.closed() => None,
             () = call.store.member.stop.cancelled() => None,
-            () = sleep(limits::STATEMENT_TIME) => None,
+            () = sleep(limits::INTERNAL_TIME) => None,
         };
         let Some(error) = error else { return };
         if let Some(QueryError::Store(why)) = error.downcast_ref() {

@@ -69,6 +69,7 @@ impl Transaction {
     ) -> BoxFuture<'a, Result<Vec<PartOutcome>, WriteError>> {
         Box::pin(async move {
             let Some(first) = parts.first() else { return Ok(Vec::new()) };
+            self.keep_until(deadline);
             let (is_first, before) = (self.id().is_none(), self.savepoint());
             let own = self.coordinator(first.partition).lock().id();
             let contended = parts.iter().filter(|part| part.may_conflict(table));

@@ -120,7 +120,7 @@ impl Connection {
 }
 
 async fn receive(responses: &mut Streaming<BackupResponse>) -> Result<Response, String> {
-    let message = timeout(limits::STATEMENT_TIME, responses.message()).await.map_err(|_| SILENT)?;
+    let message = timeout(limits::INTERNAL_TIME, responses.message()).await.map_err(|_| SILENT)?;
     let message = message.map_err(|status| status.message().to_owned())?;
     message.and_then(|message| message.response).ok_or_else(|| "it ended the transaction".to_owned())
 }

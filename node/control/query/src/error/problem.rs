@@ -61,7 +61,7 @@ impl From<StatementError> for Problem {
                 .hint("send it again; a query in JSON may leave them out, with \"partial\": \"allow\""),
             StatementError::Resources(_) | StatementError::Killed(_) => Self::out_of_memory(detail),
             StatementError::Busy | StatementError::NoTurn { .. } => Self::busy(detail),
-            StatementError::Timeout { millis } => ResultError::Timeout { millis }.into(),
+            StatementError::Timeout { millis, limit } => ResultError::Timeout { millis, limit }.into(),
             StatementError::Cancelled => ResultError::Cancelled.into(),
             StatementError::Internal(_) => Self::internal(&error),
         };

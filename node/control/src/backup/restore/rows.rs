@@ -141,7 +141,7 @@ impl Restore<'_> {
     /// Runs a query whose result is one BIGINT.
     pub(super) async fn select_number(&self, sql: &str) -> Result<Option<i64>, Problem> {
         let statement = Statement::parse(sql)?;
-        let options = Options { timeout: Some(limits::STATEMENT_TIME), ..Options::default() };
+        let options = Options { timeout: Some(limits::INTERNAL_TIME), ..Options::default() };
         let context = RequestContext::of(Bearer::new(Caller::Anonymous, Role::Admin), Meter::default());
         let request = StatementRequest::new(&statement, Params::default(), &options, context)?;
         if let StatementOutcome::Answer(mut answer) =

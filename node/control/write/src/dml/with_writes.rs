@@ -101,6 +101,8 @@ impl Statement<'_> {
                     .map(|it| (it.id, it.version, it.renames)),
             )
         };
+        // Later parts read the same snapshot.
+        control.history_holds.hold_all(&asked.call.history);
         let (planned, mut conflicts) = (versions(), 0);
         loop {
             if conflicts == ATTEMPTS_WITHOUT_LOCKS {

@@ -16,7 +16,7 @@ const LEAST_MEMORY: u64 = 64 << 20;
 pub struct TokenLimits {
     /// Statements that run at the same time on each gateway. Others wait for their turn.
     pub statements: Option<NonZeroUsize>,
-    /// The longest time of a statement, if that is shorter than the gateway's own limit.
+    /// The longest time of a statement, whatever timeout it asks for.
     pub time: Option<Duration>,
     /// The memory limit of a query process, of the rows that the gateway holds for a write, and of each sort, join and
     /// aggregation on a store, if that is lower than the general limit.
