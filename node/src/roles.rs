@@ -36,7 +36,7 @@ pub(crate) async fn control(options: ControlOptions) -> anyhow::Result<()> {
     let mut config = options.config()?;
     config.limits.connections = connections(config.limits.connections, getrlimit(Resource::Nofile).current);
     options.secret.follow(&config.credential);
-    let processes = query_processes(config.memory_bytes);
+    let processes = query_processes(config.memory_bytes, config.threads);
     let threads = engine_threads(config.memory_bytes / processes as u64, config.threads);
     log_resources(config.memory_bytes, threads, Some(processes));
     raftduck_gateway::run(config, stop).await

@@ -68,7 +68,7 @@ impl Gateway {
             bodies: Bodies::new(control.limits.bodies_bytes),
             // No place is reserved, since parsing does not take long.
             reading: FairQueue::new(control.threads.clamp(1, 4), 0),
-            statements: Arc::new(Statements::new(control.memory_bytes, auth.clone())),
+            statements: Arc::new(Statements::new(&control, auth.clone())),
             control,
             auth,
             logins: Logins::default(),

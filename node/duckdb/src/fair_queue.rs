@@ -24,6 +24,9 @@ struct State {
     /// How many of the places only a caller without any may take.
     reserved: usize,
     max_waiting: usize,
+    is_newest_first: bool,
+    /// The number of [`QueuePause`]s.
+    pauses: usize,
     taken: usize,
     /// The number of places of each known caller that has some.
     callers: HashMap<u64, usize>,
@@ -44,7 +47,16 @@ pub struct QueuePermit {
 
 impl Drop for QueuePermit {
     fn drop(&mut self) {
-        self.queue.release(self.caller);
+        self.queue.change(|state| state.remove(self.caller));
+    }
+}
+
+/// While this exists, its queue gives no place to anybody.
+pub struct QueuePause(FairQueue);
+
+impl Drop for QueuePause {
+    fn drop(&mut self) {
+        self.0.change(|state| state.pauses -= 1);
     }
 }
 
@@ -58,8 +70,21 @@ impl FairQueue {
     /// with the most are refused.
     pub fn bounded(places: usize, reserved: usize, max_waiting: usize) -> Self {
         let (callers, waiting) = (HashMap::new(), Vec::new());
-        let state = State { places, reserved, max_waiting, taken: 0, callers, waiting };
+        let state =
+            State { places, reserved, max_waiting, is_newest_first: false, pauses: 0, taken: 0, callers, waiting };
         Self(Arc::new(Shared { state: Mutex::new(state), crowd: RecentPeak::default() }))
+    }
+
+    /// Creates a queue that serves the last call first, among equals. So a burst of calls delays no later one.
+    pub(crate) fn newest_first(places: usize) -> Self {
+        let queue = Self::new(places, 0);
+        queue.0.state.lock().is_newest_first = true;
+        queue
+    }
+
+    pub fn pause(&self) -> QueuePause {
+        self.0.state.lock().pauses += 1;
+        QueuePause(self.clone())
     }
 
     /// Waits for a place. Without a `caller`, the call counts as one of somebody who has no place yet. Returns none if
@@ -87,13 +112,14 @@ impl FairQueue {
         Err(turn)
     }
 
-    fn release(&self, caller: Option<u64>) {
-        let next = {
+    /// Frees places, and passes them on.
+    fn change(&self, free: impl FnOnce(&mut State)) {
+        let admitted: Vec<_> = {
             let mut state = self.0.state.lock();
-            state.remove(caller);
-            state.admit_next()
+            free(&mut state);
+            std::iter::from_fn(|| state.admit_next()).collect()
         };
-        if let Some(WaitingCall { caller, turn }) = next {
+        for WaitingCall { caller, turn } in admitted {
             // If the call was given up just now, the permit comes back, and dropping it serves the next one.
             drop(turn.send(QueuePermit { caller, queue: self.clone() }));
         }
@@ -136,7 +162,7 @@ impl State {
     /// Whether the caller may take a place now.
     fn has_place(&self, caller: Option<u64>) -> bool {
         let reserved = if self.own(caller) == 0 { 0 } else { self.reserved };
-        self.taken + reserved < self.places
+        self.pauses == 0 && self.taken + reserved < self.places
     }
 
     fn add(&mut self, caller: Option<u64>) {
@@ -157,7 +183,8 @@ impl State {
     /// Takes the next call out of those that wait, and gives it a place. None if none of them may take one.
     fn admit_next(&mut self) -> Option<WaitingCall> {
         self.waiting.retain(|call| !call.turn.is_closed());
-        let next = self.waiting.iter().enumerate().min_by_key(|(_, call)| self.own(call.caller));
+        let (calls, own) = (self.waiting.iter().enumerate(), |(_, call): &(_, &WaitingCall)| self.own(call.caller));
+        let next = if self.is_newest_first { calls.rev().min_by_key(own) } else { calls.min_by_key(own) };
         // If this caller may not take a place, none of the others may.
         let (index, _) = next.filter(|(_, call)| self.has_place(call.caller))?;
         let next = self.waiting.remove(index);
@@ -223,6 +250,16 @@ mod tests {
         assert!(other.try_recv().is_err() && last.try_recv().is_err());
         drop(greedy);
         assert!(other.try_recv().is_ok(), "it came before the last one");
+    }
+
+    #[test]
+    fn all_free_places_are_given_after_a_pause_and_to_the_newest_calls_if_so_wanted() {
+        let queue = FairQueue::newest_first(2);
+        let pause = queue.pause();
+        let mut calls = [GREEDY; 3].map(|caller| queue.enter(caller).err().unwrap());
+        drop(pause);
+        let permits = calls.each_mut().map(|call| call.try_recv().ok());
+        assert_eq!(permits.each_ref().map(Option::is_some), [false, true, true]);
     }
 
     #[test]

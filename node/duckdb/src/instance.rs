@@ -79,7 +79,7 @@ pub fn harden_except(connection: &Connection, settings: &[&str]) -> Result<(), F
         "SET enable_external_access = false;
          SET allowed_configs = ['operator_memory_limit', 'streaming_buffer_size', 'enable_profiling', 'tracked_metrics',
                                 'enable_caching_operators', 'initial_column_segment_size', 'preserve_insertion_order',
-                                'TimeZone'{settings}];
+                                'enable_progress_bar', 'enable_progress_bar_print', 'TimeZone'{settings}];
          SET lock_configuration = true;"
     ))?)
 }

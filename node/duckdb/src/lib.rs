@@ -17,6 +17,7 @@ pub mod given;
 pub mod hooks;
 pub mod insert;
 pub mod instance;
+pub mod lanes;
 pub mod nice;
 pub mod plain;
 mod process;
@@ -36,12 +37,12 @@ use std::sync::LazyLock;
 use raftduck_model::meta::LEVEL;
 
 pub use error::{CreateError, ParseError, QueryError, ScratchError};
-pub use fair_queue::{FairQueue, QueuePermit};
+pub use fair_queue::{FairQueue, QueuePause, QueuePermit};
 pub use fault::Fault;
 pub use given::QueryTable;
 pub use process::{
-    IdleProcess, ParquetFile, ProcessAnswer, ProcessError, ProcessLimits, ProcessPool, QueryProcess,
-    missing_protections, parquet_rows, program, run_child,
+    IdleProcess, ParquetFile, ProcessAnswer, ProcessError, ProcessLimits, ProcessMemory, ProcessPool, ProcessShares,
+    QueryProcess, missing_protections, parquet_rows, program, run_child,
 };
 pub use profile::{Operator, Profile};
 pub use scanned::ScanStats;

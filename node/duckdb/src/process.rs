@@ -26,6 +26,7 @@ mod pool;
 mod probe;
 mod scratch_client;
 mod scratch_server;
+mod shares;
 mod tables;
 mod watchdog;
 
@@ -35,6 +36,7 @@ pub use parquet_file::{ParquetFile, parquet_rows};
 pub use pool::ProcessPool;
 pub use probe::missing_protections;
 pub(crate) use scratch_client::{RequestError, ScratchProcess, ScratchRequest};
+pub use shares::{ProcessMemory, ProcessShares};
 
 use crate::error::QueryError;
 use crate::fault::Fault;

@@ -9,8 +9,6 @@ use crate::system_memory;
 
 /// The least memory for DuckDB, which opens a small file with half of it.
 pub const MIN_ENGINE_BYTES: u64 = 32 << 20;
-/// The most query processes of a gateway. They share its memory, so more of them would leave less for each.
-pub const MAX_QUERY_PROCESSES: usize = 4;
 
 /// The memory for each of DuckDB's threads. In joins and GROUP BY, each has buffers for every radix partition.
 const ENGINE_THREAD_BYTES: u64 = 64 << 20;
@@ -50,6 +48,11 @@ impl Machine {
         (self.memory_bytes / 4).max(MIN_ENGINE_BYTES)
     }
 
+    /// The most that queries may have by default, if the rest of the process leaves so much.
+    pub fn max_engine_bytes(self) -> u64 {
+        (self.memory_bytes / 4 * 3).max(MIN_ENGINE_BYTES)
+    }
+
     pub fn runtime_threads(self) -> usize {
         self.cpus.min(fitting(self.memory_bytes, RUNTIME_THREAD_BYTES).clamp(2, MAX_RUNTIME_THREADS))
     }
@@ -65,7 +68,7 @@ impl Machine {
     }
 
     /// The memory that queries leave free, so that the kernel never has to kill a process.
-    pub(crate) fn reserve_bytes(self) -> u64 {
+    pub fn reserve_bytes(self) -> u64 {
         (self.memory_bytes / 8).clamp(64 << 20, 256 << 20)
     }
 }
@@ -80,9 +83,9 @@ pub fn io_threads(threads: usize) -> usize {
     threads.saturating_mul(4).min(MAX_IO_THREADS)
 }
 
-/// The number of query processes that share this much memory.
-pub fn query_processes(memory_bytes: u64) -> usize {
-    fitting(memory_bytes, MIN_QUERY_PROCESS_BYTES).clamp(MIN_POOL, MAX_QUERY_PROCESSES)
+/// The number of query processes that share this much memory and so many threads.
+pub fn query_processes(memory_bytes: u64, threads: usize) -> usize {
+    fitting(memory_bytes, MIN_QUERY_PROCESS_BYTES).clamp(MIN_POOL, (threads / 4).max(4))
 }
 
 fn fitting(bytes: u64, each: u64) -> usize {
@@ -115,7 +118,8 @@ mod tests {
 
     /// With only two, a caller with a token can use one at a time.
     #[test]
-    fn the_number_of_query_processes_depends_on_the_memory() {
-        assert_eq!([0_u64, 512 << 20, 800 << 20, 8 << 30].map(query_processes), [2, 2, 3, 4]);
+    fn the_number_of_query_processes_depends_on_memory_and_cpus() {
+        let of = |threads| [0_u64, 512 << 20, 800 << 20, 64 << 30].map(|bytes| query_processes(bytes, threads));
+        assert_eq!([of(2), of(64)], [[2, 2, 3, 4], [2, 2, 3, 16]]);
     }
 }

@@ -5,6 +5,8 @@
 //! may be needed for heartbeats, so they only record the reason. A query's own thread may be demoted, and then
 //! be descheduled at any point, so it takes none of the locks here.
 
+mod statements;
+
 use std::cmp::Reverse;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
@@ -14,6 +16,7 @@ use std::time::{Duration, Instant};
 use duckdb::{Connection, InterruptHandle};
 use parking_lot::{Condvar, Mutex};
 
+use self::statements::Statement;
 use crate::allocation_limit::AllocationLimit;
 
 /// How long the watch thread waits before it interrupts a query again: DuckDB ignores an interrupt that comes between
@@ -56,6 +59,8 @@ pub struct Query {
     caller: u64,
     begun: Instant,
     deadline: Instant,
+    /// None for the store's own work, such as a copy of a partition.
+    statement: Option<Statement>,
     interrupt: OnceLock<Arc<InterruptHandle>>,
     /// Whether it has a transaction on the store's file, for which others may have to wait or which they may end.
     reads: AtomicBool,
@@ -90,7 +95,17 @@ impl Query {
     /// Does the same as [`Self::runs_on`], for a connection that has a transaction on the store's file.
     pub fn reads_on(&self, connection: &Connection) {
         self.runs_on(connection);
+        self.statement.iter().for_each(|statement| statement.runs_on(connection));
         self.reads.store(true, Ordering::Release);
+    }
+
+    /// Records that its transaction on the store's file has ended, although the query goes on.
+    pub fn stops_reading(&self) {
+        self.reads.store(false, Ordering::Release);
+    }
+
+    pub fn age(&self) -> Duration {
+        self.begun.elapsed()
     }
 
     /// Records whether the query waits for its reader now.
@@ -200,28 +215,36 @@ impl RunningQueries {
     }
 
     pub fn register(&self, deadline: Instant) -> RegisteredQuery {
-        self.register_of(0, deadline)
+        self.register_begun(0, Instant::now(), deadline, None)
     }
 
-    pub fn register_of(&self, caller: u64, deadline: Instant) -> RegisteredQuery {
-        self.register_begun(caller, Instant::now(), deadline)
+    /// Registers an attempt of a client's query, which came at `arrived`.
+    pub fn register_statement(&self, caller: u64, arrived: Instant, deadline: Instant) -> RegisteredQuery {
+        self.register_begun(caller, Instant::now(), deadline, Some(Statement::new(arrived)))
     }
 
     /// Registers a query whose reader took this many bytes of rows that long ago, and none since.
     /// For tests.
     pub fn register_unread(&self, ago: Duration, bytes: usize) -> RegisteredQuery {
         let now = Instant::now();
-        let registered = self.register_begun(0, now - ago, now + Duration::from_secs(600));
+        let registered = self.register_begun(0, now - ago, now + Duration::from_secs(600), None);
         registered.0.reader_took_at(0, bytes);
         registered.0.unread_since.store(1, Ordering::Relaxed);
         registered
     }
 
-    fn register_begun(&self, caller: u64, begun: Instant, deadline: Instant) -> RegisteredQuery {
+    fn register_begun(
+        &self,
+        caller: u64,
+        begun: Instant,
+        deadline: Instant,
+        statement: Option<Statement>,
+    ) -> RegisteredQuery {
         let query = Arc::new(Query {
             caller,
             begun,
             deadline,
+            statement,
             interrupt: OnceLock::new(),
             reads: AtomicBool::new(false),
             ended: OnceLock::new(),
@@ -264,8 +287,8 @@ impl RunningQueries {
         self.changed.notify_one();
     }
 
-    /// Ends the query that has run longest, to free memory. DuckDB does not say how much memory each query holds, so
-    /// the oldest stands for the largest. Returns whether there was one to end.
+    /// Ends the query that has run longest, so that DuckDB frees the old versions that it keeps for it.
+    /// Returns whether there was one to end.
     pub fn interrupt_longest(&self) -> bool {
         self.end_longest(EndReason::Memory)
     }
@@ -297,11 +320,12 @@ impl RunningQueries {
         }
     }
 
-    pub fn end_older_than(&self, age: Duration) {
+    /// Ends the store's own work of this age. Clients' queries have deadlines of their own.
+    pub fn end_copies_older_than(&self, age: Duration) {
         let queries = self.queries.lock().clone();
         queries
             .iter()
-            .filter(|query| query.begun.elapsed() > age)
+            .filter(|query| query.statement.is_none() && query.age() > age)
             .for_each(|query| self.end(query, EndReason::Deadline));
     }
 

@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 
 use duckdb::Connection;
 use raftduck_duckdb::Fault;
+use raftduck_duckdb::running::EndReason;
 
 use crate::apply::journal::Journal;
+use crate::store::options::StoreOptions;
 use crate::store::shared::Shared;
 use crate::system_tables::values::ValueLayout;
 use crate::write_buffer::Scope;
@@ -23,8 +25,6 @@ use crate::write_buffer::Scope;
 const REFUSAL: &str = "Cannot CHECKPOINT: there are other write transactions active";
 /// The pause before a refused checkpoint is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// A refused checkpoint is retried for twice the time that the longest reader may take, plus this margin.
-const MARGIN: Duration = Duration::from_secs(60);
 /// If queries overlap and tables change between them, every checkpoint could be refused. So while a checkpoint waits,
 /// tables may not change in the last 10 seconds of each half minute. The apply thread may have to wait for that, but
 /// most queries end within that time.
@@ -66,10 +66,11 @@ fn is_refused(fault: &Fault) -> bool {
     fault.to_string().contains(REFUSAL)
 }
 
-/// Writes a checkpoint. Retries while readers prevent it from beginning, and ends copies that do so for too long.
+/// Writes a checkpoint. Retries while readers prevent it from beginning. If that takes too long, queries are asked to
+/// leave the file, and copies are ended.
 fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
     let begun = Instant::now();
-    let longest = shared.options.longest_query;
+    let StoreOptions { longest_copy, checkpoint_patience, .. } = shared.options;
     let (mut held_lock, merges) =
         (None, shared.merges.next_step(shared.attachment.max_group_rows(), shared.options.threads));
     connection.execute_batch(&format!("SET GLOBAL max_vacuum_tasks = {}", merges.tasks))?;
@@ -81,18 +82,28 @@ fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
                 if !merges.is_last {
                     shared.checkpoints.begin_after(took);
                 }
+                if shared.running.reads_for(checkpoint_patience) && keeps_too_much(shared, connection) {
+                    shared.running.ask_to_leave(checkpoint_patience);
+                }
                 let mut stats = shared.stats.lock();
                 stats.checkpoints += 1;
                 stats.checkpoint_micros += took.as_micros() as u64;
                 tracing::debug!(millis = took.as_millis() as u64, "checkpoint written");
                 return Ok(());
             }
-            Err(fault) if is_refused(&fault) && begun.elapsed() < 2 * longest + MARGIN => {
+            Err(fault) if is_refused(&fault) => {
                 let waited = begun.elapsed();
-                if waited > longest {
-                    shared.running.end_older_than(longest);
+                if waited > checkpoint_patience || shared.is_filling() {
+                    shared.running.ask_to_leave(waited.max(checkpoint_patience.min(LONG_READ)));
                 }
-                held_lock = blocks_table_changes(waited, longest, shared.running.reads_for(LONG_READ))
+                if waited > longest_copy {
+                    shared.running.end_copies_older_than(longest_copy);
+                }
+                if waited > longest_copy && !shared.checkpoints.has_spare_room() {
+                    // Only a checkpoint lets the log shrink, and writes come first.
+                    shared.running.end_longest(EndReason::Closing);
+                }
+                held_lock = blocks_table_changes(waited, checkpoint_patience, shared.running.reads_for(LONG_READ))
                     .then_some(structure_lock);
                 std::thread::sleep(RETRY_PAUSE);
             }
@@ -103,10 +114,13 @@ fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
 
 /// Whether tables may not change until the next attempt. `reads_long` says that a reader has been active for longer
 /// than [`LONG_READ`].
-fn blocks_table_changes(waited: Duration, longest: Duration, reads_long: bool) -> bool {
-    // After `longest`, all readers from before the first attempt have ended. If no table changes from then on, no other
-    // reader can cause a refusal.
-    waited > longest || waited.as_secs() % CYCLE_SECONDS >= CHANGE_SECONDS && !reads_long
+fn blocks_table_changes(waited: Duration, patience: Duration, reads_long: bool) -> bool {
+    !reads_long && (waited > patience || waited.as_secs() % CYCLE_SECONDS >= CHANGE_SECONDS)
+}
+
+/// Whether old readers make DuckDB keep so much, even after a checkpoint, that they would soon be ended for it.
+fn keeps_too_much(shared: &Shared, connection: &Connection) -> bool {
+    shared.attachment.is_overdue() || shared.needs_checkpoint(connection).unwrap_or(true)
 }
 
 /// Tries to write a checkpoint, and returns how long it took. The caller prevents changes of tables meanwhile.
@@ -165,9 +179,9 @@ mod tests {
     /// Previously, all writes to the store waited for ten seconds of each half minute while a long query ran.
     #[test]
     fn tables_change_beside_readers_that_will_not_end_soon() {
-        let (longest, at) = (Duration::from_secs(1_800), Duration::from_secs);
-        assert!(!blocks_table_changes(at(19), longest, false) && blocks_table_changes(at(20), longest, false));
-        assert!(!blocks_table_changes(at(20), longest, true) && !blocks_table_changes(at(59), longest, true));
-        assert!(blocks_table_changes(at(1_801), longest, true), "the store would halt");
+        let (patience, at) = (Duration::from_secs(60), Duration::from_secs);
+        assert!(!blocks_table_changes(at(19), patience, false) && blocks_table_changes(at(20), patience, false));
+        assert!(!blocks_table_changes(at(20), patience, true) && !blocks_table_changes(at(59), patience, true));
+        assert!(blocks_table_changes(at(61), patience, false) && !blocks_table_changes(at(61), patience, true));
     }
 }

@@ -11,6 +11,7 @@ pub(crate) mod doublewrite;
 pub(crate) mod inspect;
 pub(crate) mod layout;
 pub(crate) mod memory;
+pub(crate) mod memory_limit;
 pub(crate) mod merges;
 pub(crate) mod opening;
 pub(crate) mod options;
@@ -43,14 +44,16 @@ use crate::apply::failed_entries::BlockedEntry;
 use crate::apply::{Applier, Job, sweep};
 use crate::checkpoint;
 use crate::error::{CheckpointError, StoreHalted};
+use crate::query::QueryStream;
 use crate::query::pinned::{self, PinSpec, PinnedRead};
 use crate::query::slots::Slots;
 use crate::query::snapshot::Filter;
 use crate::query::spec::QuerySpec;
-use crate::query::{self, QueryStream};
+use crate::query::status::QueryStatus;
 use crate::snapshot::export::Exporter;
 use crate::store::damage::Damage;
 use crate::store::layout::{IndexKeys, SortKeys};
+use crate::store::memory_limit::MemoryLimit;
 use crate::store::opening::{FILE, OpenError};
 use crate::store::options::StoreOptions;
 use crate::store::shared::Shared;
@@ -77,6 +80,15 @@ pub enum ApplyError {
 /// One DuckDB file that all partitions of a worker share. Cheap to clone.
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
+
+/// Does not keep the store open.
+pub(crate) struct WeakStore(std::sync::Weak<Inner>);
+
+impl WeakStore {
+    pub(crate) fn upgrade(&self) -> Option<Store> {
+        self.0.upgrade().map(Store)
+    }
+}
 
 struct Inner {
     shared: Arc<Shared>,
@@ -123,7 +135,8 @@ impl Store {
         let queue = Arc::new(Semaphore::new(QUEUE_BYTES));
         let slots = Slots::new(&options).map_err(io)?;
         let exports = Exporter::new(folder.join(EXPORTS)).map_err(io)?;
-        let shared = Arc::new(Shared::new(&folder, options, running, opened.found).map_err(io)?);
+        let memory = MemoryLimit::new(connector.connect().map_err(OpenError::Engine)?, options.memory_bytes);
+        let shared = Arc::new(Shared::new(&folder, options, running, memory, opened.found).map_err(io)?);
         let tombstones = sweep::read_tombstones(&opened.connection).map_err(OpenError::Engine)?;
         *shared.tombstones.lock() = tombstones.map(|(label, table)| (shared.aliases().owner(label), table));
         // Entries that the file already contains block no partition. If the disk was full, their removal from the list
@@ -147,7 +160,12 @@ impl Store {
             let _guard = HaltOnPanic(Arc::clone(&checkpointing));
             checkpoint::run(&checkpointing, &checkpointer);
         };
-        let threads = Mutex::new(vec![start("apply", Box::new(apply))?, start("checkpoint", Box::new(checkpoint))?]);
+        let watched = Arc::downgrade(&shared);
+        let threads = Mutex::new(vec![
+            start("apply", Box::new(apply))?,
+            start("checkpoint", Box::new(checkpoint))?,
+            start("memory-watch", Box::new(move || memory_limit::watch(&watched)))?,
+        ]);
         let sizes = size::KnownSizes::default();
         Ok(Self(Arc::new(Inner { shared, folder, jobs, queue, slots, exports, connector, sizes, threads })))
     }
@@ -288,7 +306,20 @@ impl Store {
 
     /// Runs one SELECT over the tables that it names, and returns once it is prepared.
     pub async fn query(&self, spec: QuerySpec) -> Result<QueryStream, QueryError> {
-        query::start(self.shared(), self.connector(), &self.0.slots, spec).await
+        QueryStream::start(self, spec).await
+    }
+
+    /// The queries that run or wait.
+    pub fn queries(&self) -> Vec<QueryStatus> {
+        self.slots().listed.all()
+    }
+
+    pub(crate) fn slots(&self) -> &Slots {
+        &self.0.slots
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakStore {
+        WeakStore(Arc::downgrade(&self.0))
     }
 
     /// Begins a read transaction for several queries.
@@ -436,12 +467,13 @@ impl Inner {
     fn close(&self) {
         self.queue.close();
         self.exports.close();
-        self.slots.queue.close();
+        self.slots.lanes.regular.close();
         self.shared.running.end_all();
         // Sending fails if the apply thread has already ended.
         let _ = self.jobs.send(Job::Stop);
         for thread in self.threads.lock().drain(..) {
             let name = thread.thread().name().unwrap_or_default().to_owned();
+            thread.thread().unpark();
             if thread.join().is_err() {
                 tracing::error!(thread = name, "a thread of the store ended by a panic");
             }

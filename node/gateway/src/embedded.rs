@@ -117,6 +117,7 @@ mod tests {
             name: "worker".to_owned(),
             credential: Credential::new(""),
             memory_bytes: 64 << 20,
+            max_memory_bytes: 64 << 20,
             threads: 1,
             spill: None,
             limits: Limits::default(),

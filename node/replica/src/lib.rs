@@ -55,7 +55,9 @@ pub use quorum::{groups_without_quorum, stopped_groups};
 pub use read_index::catch_up;
 pub use records::{Membership, Replicas, VolumeRecords};
 pub use replicas::ReplicaError;
-pub use rows::{AppliedKey, Decision, InvalidRows, PartitionRows, QueryAnswer, Range, RowStore, Statement, TableError};
+pub use rows::{
+    AppliedKey, Decision, InvalidRows, PartitionRows, QueryAnswer, QueryOutcome, Range, RowStore, Statement, TableError,
+};
 pub use transactions::snapshot::Reader;
 
 /// An index of each of some groups.

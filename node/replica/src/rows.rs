@@ -1,14 +1,14 @@
 //! What replicas need from the storage of their rows.
 
 use std::collections::BTreeMap;
-use std::future::pending;
+use std::future::{pending, ready};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
+use futures::stream::{self, BoxStream, StreamExt};
 use raftduck_consensus::{Proposal, ProposeError, StateMachine};
 use raftduck_model::kv::{KeyEvent, Lineage, VersionedValue};
 use raftduck_model::ledger::TxnId;
@@ -17,6 +17,7 @@ use raftduck_model::{
     TableId,
 };
 use raftduck_txn::{TableSnapshot, Verdict, Visibility};
+use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{Premise, QueryError, QueryFrame, RowsPart};
 use serde::{Deserialize, Serialize};
 
@@ -64,7 +65,7 @@ pub trait RowStore: Send + Sync + 'static {
     /// Checks that a part's rows are valid for the table, so that applying them cannot fail.
     fn check(&self, part: &RowsPart, table: &Table) -> Result<(), InvalidRows>;
 
-    /// Starts a statement over the current rows. Returns as soon as later changes cannot affect its result.
+    /// Starts a statement over the current rows. Returns as soon as it has its view of them.
     fn query(&self, statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>>;
 }
 
@@ -273,6 +274,20 @@ pub struct QueryAnswer {
     pub applied: BTreeMap<PartitionId, LogIndex>,
     /// Whether no partition here had a row of one of the tables. That table is new, or was dropped.
     pub without_rows: bool,
+    pub outcome: BoxFuture<'static, QueryOutcome>,
+}
+
+pub enum QueryOutcome {
     /// A start, batches and an end. An error may come at any point.
-    pub frames: BoxStream<'static, QueryFrame>,
+    Frames(BoxStream<'static, QueryFrame>),
+    /// The statement had to begin anew, for example for lack of memory, and reads a later state.
+    BegunAgain(QueryAnswer),
+}
+
+impl QueryAnswer {
+    /// An answer that needs no further work.
+    pub fn complete(applied: BTreeMap<PartitionId, LogIndex>, without_rows: bool, frames: Vec<Frame>) -> Self {
+        let frames = stream::iter(frames).map(|frame| QueryFrame { frame: Some(frame) }).boxed();
+        Self { applied, without_rows, outcome: Box::pin(ready(QueryOutcome::Frames(frames))) }
+    }
 }

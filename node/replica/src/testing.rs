@@ -100,8 +100,7 @@ impl RowStore for NoRows {
     }
 
     fn query(&self, _: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>> {
-        let frames = Box::pin(futures::stream::empty());
-        Box::pin(async { Ok(QueryAnswer { applied: BTreeMap::new(), without_rows: true, frames }) })
+        Box::pin(async { Ok(QueryAnswer::complete(BTreeMap::new(), true, Vec::new())) })
     }
 }
 

@@ -41,6 +41,7 @@ mod values;
 mod whole;
 
 pub use by_row::{compared_columns, is_by_row, not_a_row_value};
+pub use columns::named_columns;
 pub use cut::{Cut, Division, GroupEstimate, SplitContext, TableStatistics, cut};
 pub use early::{EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, early_subqueries, has_early_subqueries};
 pub use incremental::{IncrementalQuery, split_incremental};

@@ -34,10 +34,14 @@ const MAX_APPLY_DELAY: Duration = Duration::from_secs(10);
 /// The least `--busy-wait`. Statements that compute rows send them again after this time, until their own is over.
 const MIN_BUSY_WAIT: Duration = Duration::from_millis(100);
 
+/// More than a tenth of any volume. DuckDB takes no greater number than that of a signed integer.
+const UNLIMITED_SPILL: u64 = 1 << 60;
+
 /// A process's share of the machine. DuckDB alone would take 80 % of the memory, in each process.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Resources {
-    /// Memory for DuckDB, such as 4GiB [default: a quarter of the machine's or of the control group's].
+    /// Memory for DuckDB, such as 4GiB [default: a quarter of the machine's or of the control group's, and up to three
+    /// quarters while queries need them].
     #[arg(long, env = "RAFTDUCK_MEMORY", value_parser = memory, value_name = "BYTES", help_heading = "Resources")]
     pub memory: Option<ByteSize>,
     /// Threads for queries, as far as the memory allows [default: the CPUs that the process may use].
@@ -75,9 +79,9 @@ pub(crate) struct WorkerOptions {
     pub replace_after: SignedTime,
     #[command(flatten)]
     pub secret: ClusterToken,
-    /// Disk space for queries that exceed their memory: at most a tenth of the volume.
-    #[arg(long, env = "RAFTDUCK_SPILL", default_value = "4GiB", value_name = "BYTES", help_heading = "Resources")]
-    pub spill: ByteSize,
+    /// Disk space for queries that exceed their memory [default and limit: a tenth of the volume].
+    #[arg(long, env = "RAFTDUCK_SPILL", value_name = "BYTES", help_heading = "Resources")]
+    pub spill: Option<ByteSize>,
     /// How large the Raft log may become while a store is away. Beyond that, the store has to copy its partitions when
     /// it returns. At most twice `--memory`; an entry counts for half a KiB at least.
     #[arg(long, env = "RAFTDUCK_LOG_SIZE", default_value = "2GiB", value_name = "BYTES", help_heading = "Resources")]
@@ -233,6 +237,11 @@ impl Resources {
         let memory = self.memory.map_or(machine.engine_bytes(), |memory| memory.0);
         (memory, self.threads.map_or(machine.cpus, |threads| threads.get().into()))
     }
+
+    /// The most that queries may take. A process that is told its memory may share the machine with others.
+    fn max_memory(&self) -> u64 {
+        self.memory.map_or(Machine::current().max_engine_bytes(), |memory| memory.0)
+    }
 }
 
 impl ControlOptions {
@@ -263,7 +272,8 @@ impl ControlOptions {
             credential: self.secret.credential(self.insecure)?,
             memory_bytes,
             threads,
-            spill: self.spill.config(),
+            max_memory_bytes: self.resources.max_memory(),
+            spill: self.spill.config(memory_bytes),
             limits: Limits {
                 bodies_bytes: limits.bodies_bytes.min(bodies),
                 busy_wait,
@@ -309,7 +319,8 @@ impl WorkerOptions {
             credential,
             memory_bytes,
             threads,
-            spill_bytes: self.spill.0,
+            max_memory_bytes: self.resources.max_memory(),
+            spill_bytes: self.spill.map_or(UNLIMITED_SPILL, |bytes| bytes.0),
             // The log's index is in memory. It takes a fifth of the log's size if all entries are small.
             log_bytes: self.log_size.0.min(2 * memory_bytes),
             apply_delay,
@@ -338,6 +349,7 @@ impl WorkerOptions {
             name: address.to_owned(),
             credential,
             memory_bytes: PLAIN_GATEWAY_BYTES,
+            max_memory_bytes: PLAIN_GATEWAY_BYTES,
             threads: 1,
             spill: None,
             limits: Limits { bodies_bytes: PLAIN_GATEWAY_BYTES as usize, ..Limits::default() },

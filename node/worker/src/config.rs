@@ -28,6 +28,8 @@ pub struct WorkerConfig {
     pub credential: Credential,
     /// DuckDB's memory limit, in bytes. The log's cache and requests in flight need memory beyond it.
     pub memory_bytes: u64,
+    /// How far that limit may rise while queries need more, and the machine has it free.
+    pub max_memory_bytes: u64,
     /// The number of threads that run DuckDB's queries.
     pub threads: usize,
     /// The most bytes that DuckDB may spill to the volume. A tenth of the volume is the limit in any case.

@@ -14,8 +14,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
-use raftduck_duckdb::resources::engine_threads;
-use raftduck_duckdb::{ProcessAnswer, ProcessError, ProcessLimits, ProcessPool, QueryProcess, SpillFolder};
+use raftduck_duckdb::{ProcessAnswer, ProcessError, ProcessPool, ProcessShares, QueryProcess, SpillFolder};
 use raftduck_model::{Table, limits};
 use raftduck_rows::batch;
 use raftduck_wire::proto::store::query_error::{Code, Resource};
@@ -28,13 +27,6 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-/// How many queries may exchange rows at the same time. Others are refused at once: if they waited here while they are
-/// served elsewhere, two of them could wait for each other. Their gateways then collect the rows.
-pub(crate) const MAX_EXCHANGES: usize = 2;
-/// All of them together may take this fraction of `--memory`, in addition to DuckDB: half.
-const MEMORY_FRACTION: u64 = 2;
-/// The least memory with which a query process can start.
-const MIN_MEMORY_BYTES: u64 = 64 << 20;
 /// How many frames of an answer wait for its reader.
 const WAITING_FRAMES: usize = 2;
 
@@ -44,8 +36,11 @@ type Receiving = Arc<Mutex<HashMap<String, Arc<tokio::sync::Mutex<Incoming>>>>>;
 /// The exchanges in which this store takes part.
 pub(crate) struct Exchanges {
     receiving: Receiving,
+    /// Queries that find none are refused at once: if they waited here while they are served elsewhere, two of them could
+    /// wait for each other. Their gateways then collect the rows.
     turns: Arc<Semaphore>,
-    limits: ProcessLimits,
+    shares: ProcessShares,
+    spill: Option<SpillFolder>,
     processes: ProcessPool,
 }
 
@@ -73,16 +68,9 @@ impl Drop for Turn {
 }
 
 impl Exchanges {
-    /// `memory_bytes` and `threads` are DuckDB's in this store.
-    pub(crate) fn new(memory_bytes: u64, threads: usize, spill: Option<SpillFolder>) -> Self {
-        let memory_bytes = (memory_bytes / MEMORY_FRACTION / MAX_EXCHANGES as u64).max(MIN_MEMORY_BYTES);
-        let threads = engine_threads(memory_bytes, threads);
-        Self {
-            receiving: Arc::default(),
-            turns: Arc::new(Semaphore::new(MAX_EXCHANGES)),
-            limits: ProcessLimits { memory_bytes, threads, time: limits::STATEMENT_TIME, spill },
-            processes: ProcessPool::new(MAX_EXCHANGES),
-        }
+    pub(crate) fn new(shares: ProcessShares, spill: Option<SpillFolder>) -> Self {
+        let (turns, processes) = (Arc::new(Semaphore::new(shares.count)), ProcessPool::new(shares.count));
+        Self { receiving: Arc::default(), turns, shares, spill, processes }
     }
 
     /// Begins an exchange. The frames of the answer come once all rows are there: a start, batches and an end, or an
@@ -95,8 +83,8 @@ impl Exchanges {
         let failed = |error: ProcessError| Status::failed_precondition(error.to_string());
         let permit = self.turns.clone().try_acquire_owned().map_err(busy)?;
         let time = Duration::from_millis(request.timeout_ms.into()).min(limits::STATEMENT_TIME);
-        let own = if request.memory_bytes > 0 { request.memory_bytes } else { u64::MAX };
-        let limits = ProcessLimits { time, memory_bytes: self.limits.memory_bytes.min(own), ..self.limits.clone() };
+        let memory = self.shares.take();
+        let limits = memory.limits(Some(request.memory_bytes).filter(|own| *own > 0), time, self.spill.clone());
         let mut process = self.processes.take(&limits, &request.sql, None).await.map_err(failed)?;
         if request.profile {
             process.profile().await.map_err(failed)?;
@@ -132,7 +120,7 @@ impl Exchanges {
                 // The gateway goes away if another store fails.
                 () = sender.closed() => Ok(()),
             };
-            drop(turn);
+            drop((turn, memory));
             if let Err(error) = answered {
                 let _ = sender.send(frame(Frame::Error(refusal(&error)))).await;
             }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use raftduck_duckdb::{SpillFolder, spill_limit};
+use raftduck_duckdb::{ProcessShares, SpillFolder, spill_limit};
 use raftduck_engine::{IndexKeys, OpenError, Store as Engine, StoreOptions, TableIndexes};
 use raftduck_model::Table;
 use raftduck_model::meta::Meta;
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::WorkerConfig;
-use crate::exchange::{Exchanges, MAX_EXCHANGES};
+use crate::exchange::Exchanges;
 use crate::rows::EngineRows;
 use crate::rows::given::KeptTables;
 use crate::volume::{
@@ -59,16 +59,18 @@ impl Store {
         let halted = stop.clone();
         let spill = volume.subfolder(SPILL_FOLDER)?;
         let spill_bytes = spill_limit(&config.data, config.spill_bytes);
-        let exchanged = SpillFolder::create(config.data.join(EXCHANGE_FOLDER), spill_bytes / MAX_EXCHANGES as u64);
+        let shares = ProcessShares::of_worker(config.memory_bytes, config.max_memory_bytes, config.threads);
+        let exchanged = SpillFolder::create(config.data.join(EXCHANGE_FOLDER), spill_bytes / shares.count as u64);
         // A query process of a killed store may still write there for a moment, or the volume has no room for a folder.
         // Neither may keep this store from serving.
         let exchanged = exchanged.inspect_err(|error| tracing::warn!(%error, "exchanged rows must fit into memory"));
-        let exchanges = Exchanges::new(config.memory_bytes, config.threads, exchanged.ok());
+        let exchanges = Exchanges::new(shares, exchanged.ok());
         // A store that halts ends the process. What it holds in memory can no longer be trusted, and the log has
         // everything.
         let on_halt = Arc::new(move |_: &str| halted.cancel());
         let options = StoreOptions {
             level: membership.level,
+            max_memory_bytes: config.max_memory_bytes.max(config.memory_bytes),
             spill_bytes,
             history_bytes: config.history_bytes,
             history_age: config.history_age,
@@ -76,6 +78,7 @@ impl Store {
             gather_bytes: config.apply_bytes,
             compaction: config.compaction,
             find_lookups: raftduck_sql::lookups,
+            named_columns: raftduck_sql::named_columns,
             read_expressions: raftduck_sql::read_indexed_expressions,
             ..StoreOptions::new(config.memory_bytes, config.threads, spill, on_halt)
         };

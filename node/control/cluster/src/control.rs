@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use raftduck_duckdb::resources::query_processes;
-use raftduck_duckdb::{SpillFolder, is_in_memory, spill_limit};
+use raftduck_duckdb::{ProcessShares, SpillFolder, is_in_memory, spill_limit};
 use raftduck_model::access::Rights;
 use raftduck_objects::Locations;
 use raftduck_request::caller::AnswerMemory;
@@ -86,6 +86,7 @@ pub struct Shared {
     pub running: Arc<RunningQueries>,
     /// The memory limit of statements in this process and its children together, in bytes.
     pub memory_bytes: u64,
+    pub process_shares: ProcessShares,
     /// The number of threads for such statements.
     pub threads: usize,
     /// Where such statements write what exceeds their memory.
@@ -124,6 +125,7 @@ impl Control {
             metrics,
             running,
             memory_bytes: config.memory_bytes,
+            process_shares: ProcessShares::of_gateway(config.memory_bytes, config.max_memory_bytes, config.threads),
             threads: config.threads,
             spill: config.spill.as_ref().and_then(|spill| spill_folder(spill, config)),
             locations: config.locations.clone(),
@@ -212,6 +214,7 @@ impl Control {
             metrics,
             running: Arc::default(),
             memory_bytes: 0,
+            process_shares: ProcessShares::of_gateway(0, 0, 1),
             threads: 1,
             spill: None,
             locations: Locations::default(),
@@ -232,7 +235,7 @@ fn spill_folder(SpillConfig { folder, bytes }: &SpillConfig, config: &ControlCon
         info!(folder = %folder.display(), "statements must fit into memory: files in this directory take memory too");
         return None;
     }
-    let process_bytes = spill_limit(folder, *bytes) / query_processes(config.memory_bytes) as u64;
+    let process_bytes = spill_limit(folder, *bytes) / query_processes(config.memory_bytes, config.threads) as u64;
     let spill = SpillFolder::create(own_folder(folder, config.listen), process_bytes);
     spill.inspect_err(|error| warn!(folder = %folder.display(), %error, "statements must fit into memory")).ok()
 }

@@ -60,7 +60,10 @@ impl Party {
         let (id, state) = (new_id(home, false), watch::Sender::default());
         let (coordinator, has_record) = (Arc::new(Mutex::new(Coordinator::new(id))), Arc::default());
         let needed_until = Arc::new(Mutex::new(Instant::now() + limits::STATEMENT_TIME));
-        tokio::spawn(Keeper { router, needed_until, coordinator, owner, state: state.clone(), has_record, cleans_up: true }.run());
+        tokio::spawn(
+            Keeper { router, needed_until, coordinator, owner, state: state.clone(), has_record, cleans_up: true }
+                .run(),
+        );
         Self { id, state }
     }
 }

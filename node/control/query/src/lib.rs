@@ -7,12 +7,12 @@
 //! `prepare` parses and checks a text. `select` plans a query, and runs it on stores (`remote`) or in a query process
 //! (`ship`).
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, OnceLock};
 
 use raftduck_cluster::control::Control;
 use raftduck_cluster::scratch::NoFreeProcess;
-use raftduck_duckdb::resources::MAX_QUERY_PROCESSES;
+use raftduck_duckdb::lanes::Lanes;
 use raftduck_duckdb::{FairQueue, ProcessPool, Scratch};
 use raftduck_request::answer::Answer;
 use raftduck_request::caller::{Auth, CallerLimits, Role};
@@ -72,7 +72,7 @@ const STORE_ANSWERS_BYTES: usize = 16 << 20;
 /// They get this fraction of the memory if that is more: a 32nd.
 const STORE_ANSWERS_FRACTION: u64 = 32;
 
-/// The most statements that several stores run in full at the same time. A store runs four queries at once, and a long
+/// The most statements that several stores run in full at the same time. A store may run as few as four long queries at once, and a long
 /// answer occupies one of these places until it is read. With more such statements, each could hold a place on one
 /// store and wait for one on another. By default there are two gateways. Further statements run on rows that the stores
 /// send.
@@ -94,8 +94,7 @@ pub struct Statements {
     sizes: size::TableSizes,
     history: Arc<select::history::History>,
     pub sequences: sequences::Sequences,
-    /// Created by the first statement that needs a process, because the gateway's memory is known by then.
-    process_turns: OnceLock<FairQueue>,
+    process_turns: Lanes,
     /// For callers with a limit on concurrent statements.
     pub caller_limits: CallerLimits,
     process_pool: ProcessPool,
@@ -119,11 +118,14 @@ pub enum StatementOutcome {
 }
 
 impl Statements {
-    /// For a gateway with so much memory for queries.
-    pub fn new(memory_bytes: u64, tokens: Auth) -> Self {
-        let bytes = usize::try_from(memory_bytes / STORE_ANSWERS_FRACTION).unwrap_or(usize::MAX);
+    pub fn new(control: &Control, tokens: Auth) -> Self {
+        let processes = control.process_shares.count;
+        let express = processes.div_ceil(4);
+        let bytes = usize::try_from(control.memory_bytes / STORE_ANSWERS_FRACTION).unwrap_or(usize::MAX);
         Self {
             store_answers: cache::Cache::new(bytes.max(STORE_ANSWERS_BYTES)),
+            process_turns: Lanes::new(FairQueue::new(processes, 1), express),
+            process_pool: ProcessPool::new(processes + express),
             tokens: Some(tokens),
             ..Self::default()
         }
@@ -144,9 +146,9 @@ impl Default for Statements {
             store_answers: cache::Cache::new(STORE_ANSWERS_BYTES),
             sizes: size::TableSizes::default(),
             history: Arc::default(),
-            process_turns: OnceLock::new(),
+            process_turns: Lanes::new(FairQueue::new(2, 1), 0),
             caller_limits: CallerLimits::default(),
-            process_pool: ProcessPool::new(MAX_QUERY_PROCESSES),
+            process_pool: ProcessPool::new(2),
             quarantine: Arc::default(),
             store_failures: AtomicUsize::new(0),
             rotation: AtomicUsize::new(0),

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt, stream};
+use futures::{StreamExt, stream};
 use raftduck_cluster::scratch::ScratchError;
-use raftduck_duckdb::resources::{engine_threads, query_processes};
-use raftduck_duckdb::{FairQueue, ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, QueuePermit, Scratch};
+use raftduck_duckdb::{ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, Scratch};
 use raftduck_model::{Column, Feature, PartitionId, StoreId, Table, TableId};
 use raftduck_request::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
 use raftduck_request::meter::Stage;
@@ -17,7 +16,7 @@ use raftduck_sql::{
     Cut, Destination, GroupEstimate, Merge, Shipment, SplitContext, StorePartitions, Tree, cut, unsplit_reason,
 };
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::cache::MemorySize;
 use crate::prepare::{MAX_LIST_TREE_BYTES, PlanCheck, is_reducible};
@@ -36,9 +35,11 @@ mod routed;
 mod slow_reader;
 mod states;
 mod transfer;
+mod turns;
 
 use slow_reader::end_if_unread;
 use transfer::{Transfer, select_all};
+use turns::Turn;
 
 /// How long a statement runs as it is written after its reduction has failed.
 const UNREDUCED_TIME: Duration = Duration::from_secs(600);
@@ -46,7 +47,7 @@ const UNREDUCED_TIME: Duration = Duration::from_secs(600);
 /// A query process, and the right to use it.
 pub struct LeasedProcess {
     process: QueryProcess,
-    turn: QueuePermit,
+    turn: Turn,
     limits: ProcessLimits,
 }
 
@@ -102,16 +103,24 @@ impl Execution<'_> {
             Err(refusal) => return Err(refusal),
         }
         self.try_plans(shipped.tables, shipped.version).await?;
-        let turn = if is_optional {
-            self.turns().take(self.asked.call.caller.number()).now_or_never().flatten().ok_or(StatementError::Busy)?
-        } else {
-            self.wait_for_turn().await?
-        };
+        let run = |turn| Box::pin(self.run_shipped(turn, &shipped, coverage.clone()));
+        if is_optional { run(self.free_turn()?).await } else { self.in_turn(run).await }
+    }
+
+    async fn run_shipped(
+        self,
+        turn: Turn,
+        shipped: &ShippedStatement<'_>,
+        coverage: Coverage,
+    ) -> Result<Answer, StoreRefusal> {
+        if let Some(spread) = shipped.spread {
+            *spread.effort.lock() = Effort::default();
+        }
         let LeasedProcess { mut process, turn, limits } = self.spawn_with(turn, shipped.sql).await?;
         let numbers =
             declare_tables(&mut process, shipped.tables).await.map_err(|error| self.asked.process_error(error))?;
         let process = Mutex::new(process);
-        let transfer = Transfer { numbers, process: Some(&process), ..Transfer::new(self, &shipped) };
+        let transfer = Transfer { numbers, process: Some(&process), ..Transfer::new(self, shipped) };
         transfer.fetch_tables(shipped.tables).await?;
         transfer.check_same_state()?;
         drop(transfer);
@@ -187,32 +196,16 @@ impl Execution<'_> {
         Ok(())
     }
 
-    fn turns(&self) -> &FairQueue {
-        self.statements.process_turns.get_or_init(|| FairQueue::new(query_processes(self.control.memory_bytes), 1))
-    }
-
-    async fn wait_for_turn(self) -> Result<QueuePermit, StatementError> {
-        let asked = self.asked;
-        asked.call.meter.enter(Stage::Queue);
-        let turn = timeout_at(asked.deadline, self.turns().take(asked.call.caller.number())).await;
-        turn.ok().flatten().ok_or(StatementError::Busy)
-    }
-
+    /// A process for rows that the gateway has already. They are few enough for any lane.
     pub async fn spawn(self, sql: &str) -> Result<LeasedProcess, StatementError> {
-        self.spawn_with(self.wait_for_turn().await?, sql).await
+        self.spawn_with(self.any_turn().await?, sql).await
     }
 
-    async fn spawn_with(self, turn: QueuePermit, sql: &str) -> Result<LeasedProcess, StatementError> {
+    async fn spawn_with(self, turn: Turn, sql: &str) -> Result<LeasedProcess, StatementError> {
         let Self { statements, control, asked } = self;
         asked.call.meter.enter(Stage::Run);
-        let share = control.memory_bytes / query_processes(control.memory_bytes) as u64;
-        let memory_bytes = asked.call.bounds.memory.map_or(share, |memory| memory.0.min(share));
-        let limits = ProcessLimits {
-            memory_bytes,
-            threads: engine_threads(memory_bytes, control.threads),
-            time: asked.time_left(),
-            spill: control.spill.clone(),
-        };
+        let limits =
+            turn.memory.limits(asked.call.bounds.memory.map(|own| own.0), asked.time_left(), control.spill.clone());
         let taken = statements.process_pool.take(&limits, &asked.zoned(sql), asked.max_rows).await;
         Ok(LeasedProcess { process: taken.map_err(|error| asked.process_error(error))?, turn, limits })
     }
@@ -248,7 +241,7 @@ impl Execution<'_> {
             Some((next, None))
         })
         .boxed();
-        let (turns, caller) = (self.turns().clone(), asked.call.caller.number());
+        let (turns, caller) = (self.statements.process_turns.regular.clone(), asked.call.caller.number());
         let pieces = end_if_unread(pieces, move || turns.crowd(caller));
         Ok(Answer { schema, coverage, pieces })
     }

@@ -38,6 +38,8 @@ pub struct ControlConfig {
     /// The memory limit in bytes of statements that run in this process: those that combine rows of several stores, and
     /// those that no store may run.
     pub memory_bytes: u64,
+    /// The most that one of them may take, if the machine has it free.
+    pub max_memory_bytes: u64,
     /// The number of threads for such statements.
     pub threads: usize,
     /// Where such statements may write what exceeds their memory. Without it, they fail.

@@ -10,7 +10,9 @@ use tokio::time::Instant;
 /// At its deadline, a result ends like that of a lost store. This names the real cause.
 pub(super) fn with_timeout(pieces: ResultStream, asked: &StatementRequest) -> ResultStream {
     let (deadline, millis, limit) = (asked.deadline, asked.timeout.as_millis() as u64, asked.time_limit);
-    pieces.map_err(move |error| if Instant::now() < deadline { error } else { ResultError::Timeout { millis, limit } }).boxed()
+    pieces
+        .map_err(move |error| if Instant::now() < deadline { error } else { ResultError::Timeout { millis, limit } })
+        .boxed()
 }
 
 /// Logs a statement's outcome, which for a query is known at its last row.

@@ -5,18 +5,16 @@
 //! queries. A transaction sees the file as of its first read. So that first read, and the look at the state in memory,
 //! both happen between the same two commits.
 
-use std::sync::Arc;
-
 use duckdb::Connection;
 use raftduck_duckdb::instance::Connector;
-use raftduck_duckdb::running::{Query, RegisteredQuery};
+use raftduck_duckdb::running::Query;
 use raftduck_duckdb::{Fault, Operator, QueryError, transaction};
 use raftduck_model::PartitionId;
 
 use crate::ResultInfo;
+use crate::query::attempt::Source;
 use crate::query::lookup::{self, IndexScans};
 use crate::query::session::{IdleSessions, IndexedRows, QuerySession};
-use crate::query::slots::Slot;
 use crate::query::spec::QuerySpec;
 use crate::query::views::Views;
 use crate::store::shared::Shared;
@@ -38,20 +36,6 @@ pub(super) fn pin_snapshot(connection: &Connection) -> Result<(), Fault> {
     Ok(())
 }
 
-/// A query that holds a slot. It moves into the thread that works for it. So if its caller goes away, it keeps its slot
-/// and counts as running until that work has ended.
-pub(super) struct Admitted {
-    pub spec: QuerySpec,
-    pub registered: RegisteredQuery,
-    pub _slot: Slot,
-}
-
-impl Admitted {
-    pub(crate) fn query(&self) -> &Arc<Query> {
-        &self.registered.0
-    }
-}
-
 /// Opens a session over the current tables.
 fn open_session(
     shared: &Shared,
@@ -71,6 +55,7 @@ pub(crate) fn begin(
     sessions: &IdleSessions,
     query: &Query,
     spec: &QuerySpec,
+    source: Source,
 ) -> Result<StartedQuery, Fault> {
     // Writing the tables that are sent with the query can take long, and no checkpoint should wait for that.
     let with_given = || open_session(shared, connector, sessions, spec)?.with(spec, sessions.memory_bytes, query);
@@ -93,7 +78,10 @@ pub(crate) fn begin(
         let session = session.and_then(|session| {
             let scans = probed.get_or_insert_with(|| lookup::probe(shared, &session.connection, spec, &parts));
             let session = session.restrict_to(indexed_rows(shared, scans, &views, &parts))?;
-            transaction::begin_read(&session.connection)?;
+            match source {
+                Source::File => transaction::begin_read(&session.connection)?,
+                Source::Copy => transaction::begin(&session.connection)?,
+            }
             Ok(session)
         });
 

@@ -1,9 +1,8 @@
 //! A read transaction that stays open for several queries, so that a backup reads all of them from one snapshot.
 //!
-//! It takes no slot, but counts as a running query: it has the same time limit, and a store that needs memory ends it.
+//! It takes no slot, but counts as a running query: it has a time limit, and a store that needs memory ends it.
 //! It keeps the normal priority: an archive that gets less CPU time than its rows need falls behind without end.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -18,12 +17,15 @@ use raftduck_duckdb::{Fault, QueryError, nice, scanned, transaction};
 use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
 use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table, TableId};
 use raftduck_txn::Visibility;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, oneshot};
 
+use super::attempt::{Attempt, run};
 use super::buffered::BufferedRows;
+use super::sender::ResultSender;
 use super::spec::QuerySpec;
+use super::spool::Spool;
 use super::views::Views;
-use super::{MAX_WAITING_BATCHES, Message, QueryStream, ResultInfo, ResultSender, begin, end_error, run};
+use super::{Message, QueryStream, ResultInfo, begin, end_error};
 use crate::apply::conversion;
 use crate::scan::Scan;
 use crate::store::changed_keys::KeyCopy;
@@ -63,12 +65,12 @@ pub struct PinnedRead {
     query: Arc<Query>,
 }
 
-type Statement = (String, mpsc::Sender<Message>);
+type Statement = (String, ResultSender);
 
 pub(crate) async fn start(shared: Arc<Shared>, connector: Connector, spec: PinSpec) -> Result<PinnedRead, QueryError> {
     let (reply, pinned) = oneshot::channel();
     let read = move || {
-        let registered = shared.running.register(Instant::now() + shared.options.longest_query);
+        let registered = shared.running.register(Instant::now() + shared.options.longest_copy);
         let (statements, received) = channel();
         match pin(&shared, &connector, &spec, &registered.0, statements) {
             Ok((connection, pinned)) => {
@@ -130,20 +132,18 @@ fn pin(
 
 fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Statement>) -> Result<(), QueryError> {
     while query.ended().is_none() {
-        let (sql, sender) = match statements.recv_timeout(POLL_INTERVAL) {
+        let (sql, output) = match statements.recv_timeout(POLL_INTERVAL) {
             Ok(statement) => statement,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => break,
         };
-        // The budget for waiting rows is left to users' queries.
-        let unread_budget = Arc::new(Semaphore::new(0));
-        let output = ResultSender { sender, query: Arc::clone(query), unread_budget, has_unreserved: Cell::new(false) };
         let spec = QuerySpec::new(sql, Vec::new(), Duration::ZERO);
         let checked = check_one_select(connection, &spec.sql);
         let prepared = checked.and_then(|_| Ok(prepare_stored(connection, &spec.sql)?));
-        if let Err(error) = prepared
-            .and_then(|prepared| run(connection, prepared, &spec, ResultInfo::default(), (&[], Vec::new()), &output))
-        {
+        let (scans, sink) = ((&[][..], Vec::new()), (&output, &mut Spool::default()));
+        let summary =
+            prepared.and_then(|prepared| run(connection, prepared, &spec, ResultInfo::default(), scans, sink));
+        if let Err(error) = summary.and_then(|summary| output.send(Message::End(summary))) {
             return output.send(Message::Failed(query.ended().map_or(error, end_error)));
         }
     }
@@ -178,17 +178,11 @@ impl PinnedRead {
     }
 
     async fn run(&self, sql: String) -> Result<QueryStream, QueryError> {
-        let (sender, mut messages) = mpsc::channel(MAX_WAITING_BATCHES + 1);
+        // The budget for waiting rows is left to users' queries.
+        let (output, messages) = ResultSender::new(&self.query, &Arc::new(Semaphore::new(0)));
         // If the transaction has ended, no message comes.
-        drop(self.statements.send((sql, sender)));
-        match messages.recv().await {
-            Some(Message::Start(info, schema, thread)) => {
-                let queued = Duration::ZERO;
-                let (running, query) = (Arc::clone(&self.running), Arc::clone(&self.query));
-                Ok(QueryStream { info, queued, schema, messages, thread, running, query, ended: None })
-            }
-            Some(Message::Failed(error)) => Err(error),
-            _ => Err(self.query.ended().map_or(QueryError::Closing, end_error)),
-        }
+        drop(self.statements.send((sql, output)));
+        let (running, query) = (Arc::clone(&self.running), Arc::clone(&self.query));
+        Attempt::await_start(running, query, messages, None).await.map(|(attempt, info)| QueryStream::of(attempt, info))
     }
 }

@@ -87,6 +87,7 @@ impl QuerySession {
             connection.execute_batch("SET enable_caching_operators = false")?;
         }
         scanned::begin(&connection)?;
+        connection.set_query_progress_tracking(true)?;
         let session = Self {
             connection,
             views: views.clone(),
@@ -116,16 +117,17 @@ impl QuerySession {
         Ok(self)
     }
 
-    /// Prepares the session for a query: creates the tables sent with it, and sets the memory that the query and they
-    /// may take. That is `most_bytes`, or less if the query says so.
-    pub(crate) fn with(mut self, spec: &QuerySpec, most_bytes: u64, query: &Query) -> Result<Self, Fault> {
-        let (given, memory_bytes) = (&spec.query_tables, spec.memory_bytes.unwrap_or(most_bytes).min(most_bytes));
+    /// Prepares the session for a query: sets its memory, and creates the tables sent with it. These may take no more
+    /// than `max_given_bytes`, since DuckDB counts them with the rows that wait for a checkpoint.
+    pub(crate) fn with(mut self, spec: &QuerySpec, max_given_bytes: u64, query: &Query) -> Result<Self, Fault> {
+        let (given, memory_bytes) = (&spec.query_tables, spec.memory_bytes.unwrap_or(max_given_bytes));
+        let max_given_bytes = max_given_bytes.min(memory_bytes);
         let has_small_buffer = spec.max_rows.is_some_and(|rows| rows <= FEW_ROWS);
         let settings = Settings { memory_bytes, in_any_order: spec.in_any_order, has_small_buffer };
         let changed: Vec<&QueryTable> = given.iter().filter(|table| !self.given.contains(table)).collect();
         // Unchanged tables have their size, but this query may have less memory.
-        if !changed.is_empty() || self.given_bytes > memory_bytes {
-            self.given_bytes = given::bytes_within(given, memory_bytes)?;
+        if !changed.is_empty() || self.given_bytes > max_given_bytes {
+            self.given_bytes = given::bytes_within(given, max_given_bytes)?;
         }
         if !changed.is_empty() {
             // All stores need the rows in the same order, since sums of floating-point numbers depend on it.
@@ -160,7 +162,7 @@ pub(crate) struct IdleSessions {
 }
 
 impl IdleSessions {
-    /// Keeps up to `most` sessions, whose queries may each take up to `memory_bytes`.
+    /// Keeps up to `most` sessions, whose queries may each bring tables of up to `memory_bytes`.
     pub(crate) fn new(most: usize, memory_bytes: u64) -> Self {
         Self { idle: Mutex::default(), most, memory_bytes }
     }

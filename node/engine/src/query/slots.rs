@@ -1,18 +1,19 @@
-//! Admission of queries: a limited number run at once, and a limited number wait for a slot. Callers get slots in turn.
+//! Slots for queries: a limited number run at once, and a limited number wait. Callers get slots in turn.
 
-use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use raftduck_duckdb::lanes::{Lanes, Slot, Ticket};
 use raftduck_duckdb::running::RunningQueries;
-use raftduck_duckdb::{FairQueue, QueryError, QueuePermit};
-use tokio::sync::{Semaphore, oneshot};
+use raftduck_duckdb::{FairQueue, QueryError};
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
 use crate::query::pool::ThreadPool;
 use crate::query::session::IdleSessions;
+use crate::query::status::QueryList;
 use crate::store::options::StoreOptions;
 
 /// An idle session is kept for each so many bytes of DuckDB's memory, within these bounds. Each part of a join needs its
@@ -31,7 +32,10 @@ const MAX_UNREAD_BYTES: u64 = 256 << 20;
 
 /// Slots for running queries, and the threads and sessions that these use.
 pub(crate) struct Slots {
-    pub queue: FairQueue,
+    pub lanes: Lanes,
+    /// Locked by the query that runs alone for lack of memory.
+    pub alone: Arc<Mutex<()>>,
+    pub listed: QueryList,
     /// The budget for rows that wait for their readers, in KiB, which all queries share. The rows that a finished query
     /// still has waiting are all within it.
     pub unread_budget: Arc<Semaphore>,
@@ -39,34 +43,17 @@ pub(crate) struct Slots {
     pub sessions: Arc<IdleSessions>,
 }
 
-/// A running query's slot. It is released soon after this is dropped.
-pub(crate) struct Slot {
-    _in_use: oneshot::Sender<Infallible>,
-}
-
-impl Slot {
-    /// Has a thread of the runtime release the slot. A query's own thread may have been demoted: if it were suspended
-    /// while it holds the queue's lock, it would stop the threads that take a slot.
-    fn new(permit: QueuePermit) -> Self {
-        let (in_use, dropped) = oneshot::channel();
-        tokio::spawn(async move {
-            // Nothing is ever sent.
-            let _ = dropped.await;
-            drop(permit);
-        });
-        Self { _in_use: in_use }
-    }
-}
-
 impl Slots {
     pub(crate) fn new(options: &StoreOptions) -> io::Result<Self> {
         let unread_bytes = (options.memory_bytes / UNREAD_FRACTION).min(MAX_UNREAD_BYTES) as usize;
         let sessions = (options.memory_bytes / MEMORY_PER_SESSION).clamp(MIN_SESSIONS, MAX_SESSIONS) as usize;
-        let slots = options.slots();
+        let regular = FairQueue::bounded(options.concurrent_queries + 1, 1, options.waiting_queries);
         Ok(Self {
-            queue: FairQueue::bounded(slots, slots - options.concurrent_queries, options.waiting_queries),
+            lanes: Lanes::new(regular, options.express_queries),
+            alone: Arc::default(),
+            listed: QueryList::default(),
             unread_budget: Arc::new(Semaphore::new(unread_bytes >> 10)),
-            threads: ThreadPool::demoting("query", slots)?,
+            threads: ThreadPool::demoting("query", options.slots())?,
             sessions: Arc::new(IdleSessions::new(sessions, options.query_memory_bytes)),
         })
     }
@@ -74,20 +61,19 @@ impl Slots {
     /// Waits for a slot until the deadline. Meanwhile, it ends queries of `queries` whose readers have stopped reading.
     pub(crate) async fn acquire(
         &self,
-        caller: u64,
+        ticket: &mut Ticket,
         queries: &RunningQueries,
         deadline: Instant,
     ) -> Result<Slot, QueryError> {
-        // Queries of unknown callers count as those of a single one, so that they leave a slot to others too.
-        let mut permit = pin!(self.queue.take(Some(caller)));
+        let (mut slot, queue) = (pin!(ticket.slot()), &self.lanes.regular);
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            match timeout(left.min(UNREAD_CHECK_INTERVAL), &mut permit).await {
-                Ok(Some(permit)) => return Ok(Slot::new(permit)),
-                Ok(None) if self.queue.is_closed() => return Err(QueryError::Closing),
+            match timeout(left.min(UNREAD_CHECK_INTERVAL), &mut slot).await {
+                Ok(Some(slot)) => return Ok(slot),
+                Ok(None) if queue.is_closed() => return Err(QueryError::Closing),
                 Ok(None) => return Err(QueryError::Busy),
                 Err(_) if left.is_zero() => return Err(QueryError::Timeout),
-                Err(_) => queries.end_unread(self.queue.waiting(), |holder| self.queue.crowd(Some(holder))),
+                Err(_) => queries.end_unread(queue.waiting(), |holder| queue.crowd(Some(holder))),
             }
         }
     }

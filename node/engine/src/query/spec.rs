@@ -46,6 +46,8 @@ pub struct QuerySpec {
     pub memory_bytes: Option<u64>,
     /// Distinguishes callers, who get slots in turn. 0 stands for all unknown ones.
     pub caller: u64,
+    /// Names the gateway's statement in [`crate::Store::queries`]. 0 if there is none.
+    pub statement: u64,
     /// How long the query may take, including the time that it waits for a slot and for its reader.
     pub timeout: Duration,
 }
@@ -69,6 +71,7 @@ impl QuerySpec {
             max_rows: None,
             memory_bytes: None,
             caller: 0,
+            statement: 0,
             timeout,
         }
     }

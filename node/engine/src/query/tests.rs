@@ -7,6 +7,16 @@ use tempfile::TempDir;
 
 use raftduck_rows::{arrow_schema, batch};
 
+use std::sync::Arc;
+use std::time::Instant;
+
+use duckdb::Connection;
+use raftduck_duckdb::running::RunningQueries;
+use tokio::sync::Semaphore;
+
+use super::attempt::Source;
+use super::begin::StartedQuery;
+use super::sender::{MAX_WAITING_BATCHES, MIN_WAITING_BATCHES, ResultSender};
 use super::*;
 use crate::apply::entry::{ApplyBatch, EngineEntry};
 use crate::query::session::IdleSessions;
@@ -65,7 +75,8 @@ async fn fail_checkpoint(store: &Store) {
 fn begun(store: &Store) -> StartedQuery {
     let spec = QuerySpec::new("", vec![table()], Duration::from_secs(60));
     let query = store.shared().running.register(Instant::now() + spec.timeout);
-    begin::begin(store.shared(), store.connector(), &IdleSessions::new(1, 64 << 20), &query.0, &spec).unwrap()
+    begin::begin(store.shared(), store.connector(), &IdleSessions::new(1, 64 << 20), &query.0, &spec, Source::File)
+        .unwrap()
 }
 
 impl StartedQuery {
@@ -147,10 +158,10 @@ async fn an_export_that_waits_for_a_checkpoint_does_not_read_yet() {
 }
 
 /// The sum that the statement returns, and how many sessions are idle afterwards.
-async fn asked(store: &Store, slots: &Slots, sql: &str, table: &Table) -> (Result<i64, QueryError>, usize) {
+async fn asked(store: &Store, sql: &str, table: &Table) -> (Result<i64, QueryError>, usize) {
     let spec = QuerySpec::new(sql, vec![table.clone()], Duration::from_secs(60));
     let answer = async {
-        let mut stream = start(store.shared(), store.connector(), slots, spec).await?;
+        let mut stream = store.query(spec).await?;
         let mut sum = 0;
         while let Some(batch) = stream.next().await? {
             sum += batch.column(0).as_any().downcast_ref::<Int64Array>().unwrap().iter().flatten().sum::<i64>();
@@ -160,39 +171,38 @@ async fn asked(store: &Store, slots: &Slots, sql: &str, table: &Table) -> (Resul
     let answer = answer.await;
     // A query releases its slot once its session is idle or closed. So with all slots, no session is in use.
     let mut all = Vec::new();
-    for caller in 1..=store.shared().options.slots() {
-        all.push(slots.queue.take(Some(caller as u64)).await.unwrap());
+    for caller in 1..=store.shared().options.concurrent_queries + 1 {
+        all.push(store.slots().lanes.regular.take(Some(caller as u64)).await.unwrap());
     }
     drop(all);
-    (answer, slots.sessions.idle())
+    (answer, store.slots().sessions.idle())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_session_shows_the_next_query_new_rows_and_columns() {
     let (_folder, store) = fresh(|_| {});
-    let slots = Slots::new(&store.shared().options).unwrap();
     apply(&store, ONE, 1, CommandBody::SetSchema(table())).await;
     let count = "SELECT count(*) FROM events";
-    assert_eq!(asked(&store, &slots, count, &table()).await, (Ok(0), 1));
+    assert_eq!(asked(&store, count, &table()).await, (Ok(0), 1));
     apply(&store, ONE, 2, rows(2, 100)).await;
-    assert_eq!(asked(&store, &slots, count, &table()).await, (Ok(100), 1));
-    assert_eq!(asked(&store, &slots, "SELECT max(k) + 1 FROM events WHERE k > 98", &table()).await, (Ok(100), 1));
+    assert_eq!(asked(&store, count, &table()).await, (Ok(100), 1));
+    assert_eq!(asked(&store, "SELECT max(k) + 1 FROM events WHERE k > 98", &table()).await, (Ok(100), 1));
 
     // Another definition of the same table has views of its own.
     let mut wider = table();
     wider.version = SchemaVersion(2);
     wider.columns.push(Column { name: "w".into(), default: Some("7".into()), ..wider.columns[0].clone() });
     let sum = "SELECT CAST(sum(w) AS BIGINT) FROM events";
-    assert_eq!(asked(&store, &slots, sum, &wider).await, (Ok(700), 2));
+    assert_eq!(asked(&store, sum, &wider).await, (Ok(700), 2));
     apply(&store, ONE, 3, CommandBody::SetSchema(wider.clone())).await;
-    assert_eq!(asked(&store, &slots, sum, &wider).await, (Ok(700), 3));
-    assert_eq!(asked(&store, &slots, sum, &wider).await, (Ok(700), 3));
+    assert_eq!(asked(&store, sum, &wider).await, (Ok(700), 3));
+    assert_eq!(asked(&store, sum, &wider).await, (Ok(700), 3));
 
     // A session whose statement failed is closed, and later queries succeed.
-    let (failed, idle) = asked(&store, &slots, "SELECT CAST('x' AS BIGINT) FROM events", &wider).await;
+    let (failed, idle) = asked(&store, "SELECT CAST('x' AS BIGINT) FROM events", &wider).await;
     assert!(matches!(failed, Err(QueryError::Statement(_))), "{failed:?}");
     assert_eq!(idle, 2);
-    assert_eq!(asked(&store, &slots, sum, &wider).await, (Ok(700), 3));
+    assert_eq!(asked(&store, sum, &wider).await, (Ok(700), 3));
 }
 
 #[tokio::test]
@@ -202,7 +212,8 @@ async fn a_session_keeps_the_order_of_rows_unless_its_query_allows_any() {
     for in_any_order in [true, true, false, true] {
         let spec = QuerySpec { in_any_order, ..QuerySpec::new("", vec![table()], Duration::from_secs(60)) };
         let query = store.shared().running.register(Instant::now() + spec.timeout);
-        let session = begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec).unwrap().session;
+        let session =
+            begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec, Source::File).unwrap().session;
         let keeps_order = |connection: &Connection| {
             connection.query_row("SELECT current_setting('preserve_insertion_order')", [], |row| row.get(0))
         };
@@ -224,7 +235,8 @@ async fn a_session_is_kept_for_each_set_of_given_tables_and_gets_their_new_rows(
             vec![raftduck_duckdb::QueryTable { table: given, rows: vec![batch::encode(&rows.unwrap()).unwrap()] }];
         let spec = QuerySpec { query_tables, ..QuerySpec::new("", vec![table()], Duration::from_secs(60)) };
         let query = store.shared().running.register(Instant::now() + spec.timeout);
-        let session = begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec).unwrap().session;
+        let session =
+            begin::begin(store.shared(), store.connector(), &sessions, &query.0, &spec, Source::File).unwrap().session;
         let sql = format!("SELECT sum(k)::BIGINT FROM {name}");
         assert_eq!(session.connection.prepare_cached(&sql).unwrap().query_row([], |row| row.get(0)), Ok(value));
         sessions.put(session);
@@ -270,10 +282,8 @@ fn rows_wait_for_their_reader_within_a_bound() {
         (2 * MAX_WAITING_BATCHES, MAX_WAITING_BATCHES),
     ] {
         let registered = running.register(Instant::now() + Duration::from_secs(60));
-        let (sender, mut messages) = mpsc::channel(MAX_WAITING_BATCHES + 1);
-        let (query, unread_budget) = (Arc::clone(&registered.0), Arc::new(Semaphore::new(room * each)));
-        let output =
-            ResultSender { sender, query, unread_budget: Arc::clone(&unread_budget), has_unreserved: Cell::new(false) };
+        let unread_budget = Arc::new(Semaphore::new(room * each));
+        let (output, mut messages) = ResultSender::new(&registered.0, &unread_budget);
         let sent = (0..=MAX_WAITING_BATCHES)
             .take_while(|_| output.try_send(Message::Batch(rows.clone(), None)).is_ok())
             .count();
@@ -294,18 +304,13 @@ async fn a_reader_that_took_rows_does_not_count_as_stopped() {
     let running = RunningQueries::start().unwrap();
     let registered = running.register_unread(Duration::from_secs(60), 0);
     let schema = arrow_schema::of_table(&table());
-    let (sender, messages) = mpsc::channel(1);
-    assert!(sender.try_send(Message::Batch(RecordBatch::new_empty(Arc::clone(&schema)), None)).is_ok());
-    let mut stream = QueryStream {
-        info: ResultInfo::default(),
-        schema: watch::channel(Some(schema)).1,
-        queued: Duration::ZERO,
-        messages,
-        thread: std::thread::current(),
-        running: Arc::clone(&running),
-        query: Arc::clone(&registered.0),
-        ended: None,
-    };
+    let (output, messages) = ResultSender::new(&registered.0, &Arc::new(Semaphore::new(0)));
+    let start = Message::Start(ResultInfo::default(), watch::channel(None).1, std::thread::current());
+    for message in [start, Message::Batch(RecordBatch::new_empty(schema), None)] {
+        assert!(output.try_send(message).is_ok());
+    }
+    let started = Attempt::await_start(Arc::clone(&running), Arc::clone(&registered.0), messages, None).await;
+    let mut stream = started.map(|(attempt, info)| QueryStream::of(attempt, info)).unwrap();
     assert!(stream.next().await.unwrap().is_some());
     running.end_unread(1, |_| 1);
     assert_eq!(registered.0.ended(), None);

@@ -208,6 +208,11 @@ impl Attachment {
         self.object_bytes() > self.object_bytes_limit() || self.is_too_wide(widest)
     }
 
+    /// Whether queries have kept the file from being re-attached for half as long as they may.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.object_bytes() > 2 * self.object_bytes_limit()
+    }
+
     /// Whether a checkpoint may lack the memory to write a row group of the widest table.
     pub(crate) fn is_too_wide(&self, widest: usize) -> bool {
         row_group_rows(self.memory_bytes, widest) < self.rows.load(Relaxed)

@@ -35,7 +35,7 @@ impl BlockCache {
     /// Evicts as much as the file has grown, unless other work may need much memory right now. Only the apply thread may
     /// call this. With the journal's lock, no checkpoint or compaction begins meanwhile.
     pub(crate) fn trim(&mut self, shared: &Shared, connection: &Connection, _: &Journal) -> Result<(), Fault> {
-        if shared.schema_lock.is_locked() || shared.running.reads_for(SHORT_QUERY) {
+        if shared.schema_lock.is_locked() || shared.running.runs_for(SHORT_QUERY) {
             return Ok(());
         }
         let sql = format!("SELECT {USAGE}, ({CACHED_BLOCKS})::UBIGINT");
@@ -47,11 +47,6 @@ impl BlockCache {
         }
         self.file_bytes = Some(file);
         let evicted = grown.min(MAX_TRIM_BYTES).min(cached.min(used).saturating_sub(RESERVE_BYTES));
-        let limit = |bytes: u64| connection.execute_batch(&format!("SET GLOBAL memory_limit = '{bytes}B'"));
-        // If it cannot evict so much, DuckDB keeps its limit.
-        if evicted > 0 && limit(used - evicted).is_ok() {
-            limit(shared.options.memory_bytes)?;
-        }
-        Ok(())
+        if evicted > 0 { shared.memory.evict_to(used - evicted) } else { Ok(()) }
     }
 }

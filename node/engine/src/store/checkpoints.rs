@@ -242,6 +242,10 @@ impl Checkpoints {
         self.changed.notify_one();
     }
 
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.due.lock().stop
+    }
+
     /// Waits until the volume has space for a checkpoint. Returns false if the thread should end instead. That loses
     /// nothing, since the Raft logs have everything that the file lacks.
     pub(crate) fn wait_for_room(&self) -> bool {
@@ -269,8 +273,15 @@ impl Checkpoints {
 
     /// Whether the volume has room for work that can wait.
     pub(crate) fn has_spare_room(&self) -> bool {
-        !statvfs(self.marker.parent().unwrap_or(Path::new("."))).is_ok_and(|volume| {
-            volume.f_bavail < volume.f_blocks / 5 && volume.f_bavail.saturating_mul(volume.f_frsize) < SPARE_BYTES
+        self.spare_bytes() > 0
+    }
+
+    /// How much such work may write.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        let volume = statvfs(self.marker.parent().unwrap_or(Path::new("."))).ok().filter(|volume| volume.f_blocks > 0);
+        volume.map_or(u64::MAX, |volume| {
+            let [total, free] = [volume.f_blocks, volume.f_bavail].map(|blocks| blocks.saturating_mul(volume.f_frsize));
+            free.saturating_sub((total / 5).min(SPARE_BYTES))
         })
     }
 

@@ -34,8 +34,9 @@ const CHECKPOINT_PATIENCE: Duration = Duration::from_secs(10);
 pub(super) const CACHED_BLOCKS: &str = "
     SELECT 262144 * greatest(sum(approximate_size - dead_nodes), 0) AS blocks
     FROM duckdb_eviction_queues() WHERE queue_type LIKE 'BLOCK%'";
-/// The memory that DuckDB holds, and how much of that is for tables. Both are without [`CACHED_BLOCKS`].
+/// The fields of [`MemoryUsage`].
 const MEMORY_USAGE: &str = "
+    sum(memory_usage_bytes)::UBIGINT,
     greatest(sum(memory_usage_bytes) - any_value(blocks), 0)::UBIGINT,
     greatest(sum(memory_usage_bytes) FILTER (
         tag IN ('BASE_TABLE', 'IN_MEMORY_TABLE', 'METADATA', 'OVERFLOW_STRINGS', 'TRANSACTION')
@@ -54,10 +55,13 @@ impl Shared {
     pub(crate) fn with_retries<T>(&self, mut work: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
         let mut tries = 0;
         loop {
-            match work() {
+            let reserve = self.reserve_memory();
+            let done = work();
+            drop(reserve);
+            match done {
                 Err(Fault::Memory(text)) if tries < MEMORY_TRIES => {
                     tries += 1;
-                    let interrupted = self.running.interrupt_longest();
+                    let interrupted = self.running.interrupt_youngest() || self.running.interrupt_longest();
                     if tries == 1 {
                         self.checkpoints.request_now();
                     }
@@ -93,8 +97,8 @@ impl Shared {
         let needed = (2 * bytes).min(self.options.memory_bytes / 4) + queries as u64 * self.options.query_memory_bytes;
         let mut used = 0;
         for _ in 0..USAGE_TRIES {
-            (used, _) = memory_usage(connection)?;
-            if used + needed <= self.options.memory_bytes {
+            used = memory_usage(connection)?.held;
+            if used + needed <= self.memory.bytes() {
                 return Ok(());
             }
         }
@@ -138,7 +142,7 @@ impl Shared {
         if more <= self.options.memory_bytes / 64 && !self.is_full(sum) {
             return Ok(sum);
         }
-        let (_, uncheckpointed) = memory_usage(connection)?;
+        let uncheckpointed = memory_usage(connection)?.tables;
         self.uncheckpointed.store(uncheckpointed, Relaxed);
         Ok(uncheckpointed)
     }
@@ -153,6 +157,11 @@ impl Shared {
         self.force_memory_check();
         Ok(self.add_uncheckpointed(connection, 0)? > self.options.memory_bytes / 4
             || self.attachment.is_too_wide(self.schemas.widest()))
+    }
+
+    /// Whether DuckDB may hold half of what makes transactions wait for a checkpoint.
+    pub(crate) fn is_filling(&self) -> bool {
+        self.is_full(self.uncheckpointed.load(Relaxed).saturating_mul(2))
     }
 
     /// Whether this is so much that the next transaction has to wait for a checkpoint.
@@ -187,8 +196,24 @@ impl Shared {
     }
 }
 
-/// See [`MEMORY_USAGE`].
-fn memory_usage(connection: &Connection) -> Result<(u64, u64), Fault> {
+/// DuckDB's memory, in bytes.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct MemoryUsage {
+    pub total: u64,
+    /// Without [`CACHED_BLOCKS`].
+    pub held: u64,
+    /// The part of that which is for tables.
+    pub tables: u64,
+}
+
+impl MemoryUsage {
+    pub(crate) fn operators(self) -> u64 {
+        self.held.saturating_sub(self.tables)
+    }
+}
+
+pub(crate) fn memory_usage(connection: &Connection) -> Result<MemoryUsage, Fault> {
     let sql = format!("SELECT {MEMORY_USAGE} FROM duckdb_memory(), ({CACHED_BLOCKS})");
-    Ok(connection.query_row(&sql, [], |row| Ok((row.get(0)?, row.get(1)?)))?)
+    let (total, held, tables) = connection.query_row(&sql, [], |row| row.try_into())?;
+    Ok(MemoryUsage { total, held, tables })
 }

@@ -1,9 +1,11 @@
 //! The options of a store.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftduck_duckdb::lanes::Lanes;
 use raftduck_duckdb::{resources, system_memory};
 use raftduck_model::indexed_expression::{IndexedTable, RewrittenQuery, Translate};
 use raftduck_model::lookup::Lookup;
@@ -25,8 +27,9 @@ pub type HaltHook = Arc<dyn Fn(&str) + Send + Sync>;
 pub struct StoreOptions {
     /// How much DuckDB may hold in memory, in bytes, for applying entries and for queries together.
     pub memory_bytes: u64,
-    /// How much the operators of one query may hold, in bytes. All running queries together must leave a reserve of
-    /// `memory_bytes` for applying entries and for checkpoints.
+    /// How much it may hold while queries need more, and the machine has it free.
+    pub max_memory_bytes: u64,
+    /// How much the operators of one query may hold however many run, in bytes.
     pub query_memory_bytes: u64,
     /// The number of DuckDB's threads. Each takes memory of its own for its work.
     pub threads: usize,
@@ -58,14 +61,18 @@ pub struct StoreOptions {
     /// [`crate::store::attachment::Attachment::wait_for_readers`].
     pub exclusive_checkpoint_interval: Duration,
     pub compaction: Compaction,
-    /// The number of queries that run at the same time. One more may run if its caller has no other.
+    /// The number of long queries that run at the same time. One more may run if its caller has no other.
     pub concurrent_queries: usize,
+    /// The number of slots in each express lane, in which short queries pass them.
+    pub express_queries: usize,
     /// The number of queries that may wait. If there are more, those of the caller with the most are refused.
     pub waiting_queries: usize,
     /// Whether entries are applied while a checkpoint is written. A small store does not have the memory for both.
     pub applies_during_checkpoints: bool,
-    /// How long a query may read, whatever its timeout is, and how long a copy may keep a checkpoint from beginning.
-    pub longest_query: Duration,
+    /// How long a backup may read, and how long a copy of a partition may keep a checkpoint from beginning.
+    pub longest_copy: Duration,
+    /// How long queries may keep a checkpoint from beginning before they are asked to leave the file.
+    pub checkpoint_patience: Duration,
 
     /// How much memory the last changes of keys and jobs may take, in bytes. They are kept for clients that watch keys.
     /// All partitions have equal shares.
@@ -84,19 +91,24 @@ pub struct StoreOptions {
     pub find_lookups: fn(&str, &[Table], &[&Table]) -> Vec<Lookup>,
     /// Has a query read the values of indexed expressions, with the functions that parse and unparse SQL.
     pub read_expressions: fn(&str, &[IndexedTable<'_>], Translate<'_>, Translate<'_>) -> Option<RewrittenQuery>,
+    /// Reads from a syntax tree which columns its query may need, in lower case. None stands for all.
+    pub named_columns: fn(&str) -> Option<BTreeSet<String>>,
     pub on_halt: HaltHook,
 }
 
 impl StoreOptions {
     /// Options for a store that may use this much memory and this many threads.
     pub fn new(memory_bytes: u64, threads: usize, spill: PathBuf, on_halt: HaltHook) -> Self {
-        let concurrent_queries = 4;
+        let threads = Self::threads_within(memory_bytes, threads);
+        // A query uses all threads, but not all of the time.
+        let concurrent_queries = (threads / 2).max(4);
         let is_small = memory_bytes < SMALL_BYTES;
         Self {
             memory_bytes,
-            // One more query may run, see `slots`. All together leave half of the memory.
+            max_memory_bytes: memory_bytes,
+            // The queries in all regular slots leave half of the memory.
             query_memory_bytes: memory_bytes / 2 / (concurrent_queries as u64 + 1),
-            threads: Self::threads_within(memory_bytes, threads),
+            threads,
             spill,
             spill_bytes: 4 << 30,
             unpacked_bytes: (memory_bytes / 8).min(64 << 20) as usize,
@@ -110,8 +122,10 @@ impl StoreOptions {
             exclusive_checkpoint_interval: Duration::from_secs(600),
             compaction: Compaction::default(),
             concurrent_queries,
-            waiting_queries: 64,
-            longest_query: limits::STATEMENT_TIME,
+            express_queries: if is_small { 1 } else { (threads / 8).max(2) },
+            waiting_queries: 16 * concurrent_queries,
+            longest_copy: limits::INTERNAL_TIME,
+            checkpoint_patience: Duration::from_secs(60),
 
             history_bytes: 96 << 20,
             history_age: Duration::MAX,
@@ -120,13 +134,24 @@ impl StoreOptions {
             available_memory: system_memory::available_bytes,
             find_lookups: |_, _, _| Vec::new(),
             read_expressions: |_, _, _, _| None,
+            named_columns: |_| None,
             on_halt,
         }
     }
 
     /// The greatest number of queries that run at the same time.
     pub(crate) fn slots(&self) -> usize {
-        self.concurrent_queries + 1
+        self.concurrent_queries + 1 + Lanes::express_total(self.express_queries)
+    }
+
+    /// How much the operators of a query may hold if no other runs. The rest is for scans and results.
+    pub(crate) fn lone_query_bytes(&self) -> u64 {
+        self.max_memory_bytes / 4 * 3
+    }
+
+    /// What transactions and checkpoints get beyond the limit, if queries come near that.
+    pub(crate) fn reserve_bytes(&self) -> u64 {
+        self.memory_bytes / 4
     }
 
     /// The most bytes of a run, which bounds how long it holds up checkpoints and deletions.
@@ -162,6 +187,22 @@ pub(crate) fn row_group_rows(memory_bytes: u64, widest: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slots_and_memory_follow_the_machine() {
+        for (cpus, gib, slots, mib) in [
+            (2, 4, [2, 4, 2, 64], [102, 2_304]),
+            (64, 4, [16, 8, 2, 128], [56, 2_304]),
+            (64, 256, [64, 32, 8, 512], [992, 147_456]),
+        ] {
+            let machine = resources::Machine { cpus, memory_bytes: gib << 30 };
+            let options = StoreOptions::new(machine.engine_bytes(), cpus, PathBuf::new(), Arc::new(|_| {}));
+            let it = StoreOptions { max_memory_bytes: machine.max_engine_bytes(), ..options };
+            assert_eq!([it.threads, it.concurrent_queries, it.express_queries, it.waiting_queries], slots);
+            assert_eq!([it.query_memory_bytes >> 20, it.lone_query_bytes() >> 20], mib);
+            assert!(it.max_memory_bytes + it.reserve_bytes() + machine.reserve_bytes() < machine.memory_bytes);
+        }
+    }
 
     #[test]
     fn many_cores_do_not_take_all_the_memory() {

@@ -26,6 +26,7 @@ use crate::store::checkpoints::Checkpoints;
 use crate::store::damage::Damage;
 use crate::store::doublewrite::Doublewrite;
 use crate::store::layout::SortKeys;
+use crate::store::memory_limit::MemoryLimit;
 use crate::store::merges::MergeBacklog;
 use crate::store::opening::{FILE, LoadedState};
 use crate::store::options::StoreOptions;
@@ -53,6 +54,7 @@ pub(crate) struct Shared {
     pub damage: Damage,
     pub checkpoints: Checkpoints,
     pub running: Arc<RunningQueries>,
+    pub memory: MemoryLimit,
     /// Counters of the apply thread and the checkpoint thread.
     pub stats: Mutex<EngineStats>,
     pub trials: Arc<TableValidator>,
@@ -92,6 +94,7 @@ impl Shared {
         folder: &Path,
         options: StoreOptions,
         running: Arc<RunningQueries>,
+        memory: MemoryLimit,
         found: LoadedState,
     ) -> io::Result<Self> {
         let partitions = Partitions::new(found.partitions, options.keys_per_partition);
@@ -104,6 +107,7 @@ impl Shared {
             damage: Damage::new(&folder.join(FILE)),
             checkpoints: Checkpoints::new(folder.join(format!("{FILE}.wal")), options.applies_during_checkpoints),
             running,
+            memory,
             stats: Mutex::default(),
             trials: Arc::default(),
             failed_entries: FailedEntries::open(folder, options.memory_bytes),

@@ -83,15 +83,14 @@ async fn a_checkpoint_after_a_table_change_waits_for_older_readers_and_nothing_e
 /// There is always a query that began before the last table change, so DuckDB would refuse every checkpoint.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn checkpoints_are_written_although_tables_change_between_overlapping_queries() {
-    const LONGEST: Duration = Duration::from_secs(1);
-    let (_folder, store) = fresh_with(|options| options.longest_query = LONGEST);
+    let (_folder, store) = fresh_with(|options| options.checkpoint_patience = Duration::from_secs(1));
     apply(&store, 1, 1, set_schema(&events())).await;
     let change = |index: u64| {
         let (id, name) = (TableId(index as u32), format!("t{index}"));
         let table = Table { id, name, ..events() };
         apply(&store, 1, index, set_schema(&table))
     };
-    let begin = || store.query(spec("SELECT range FROM range(100000000)", &[]));
+    let begin = || store.query(spec("SELECT range FROM range(5000000)", &[]));
     let changes = async {
         let mut reader = begin().await;
         for index in (2..).step_by(2) {

@@ -1,6 +1,7 @@
 //! The integration tests of this crate, in one program so that DuckDB is linked only once.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod admission;
 mod alter;
 mod apply;
 mod attachment;

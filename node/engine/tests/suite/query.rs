@@ -308,7 +308,9 @@ async fn a_query_whose_reader_stops_ends_at_its_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_queries_than_may_wait_are_refused() {
-    let (_folder, store) = fresh_with(|options| (options.concurrent_queries, options.waiting_queries) = (1, 1));
+    let (_folder, store) = fresh_with(|options| {
+        (options.concurrent_queries, options.express_queries, options.waiting_queries) = (1, 0, 1)
+    });
     // These are more rows than may wait for a reader, so the query keeps its slot.
     let first = store.query(spec("SELECT * FROM range(100000000)", &[])).await.unwrap();
     let short = |sql| store.query(QuerySpec { timeout: Duration::from_millis(50), ..spec(sql, &[]) });
@@ -321,7 +323,7 @@ async fn more_queries_than_may_wait_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_query_whose_reader_stops_releases_its_slot_to_others() {
-    let (_folder, store) = fresh_with(|options| options.concurrent_queries = 1);
+    let (_folder, store) = fresh_with(|options| (options.concurrent_queries, options.express_queries) = (1, 0));
     let mut unread = store.query(spec("SELECT * FROM range(100000000)", &[])).await.unwrap();
     run(&store, spec("SELECT 2", &[])).await.unwrap();
     let error = loop {
@@ -337,7 +339,7 @@ async fn a_query_whose_reader_stops_releases_its_slot_to_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_result_that_fits_into_the_buffer_releases_its_slot_before_it_is_read() {
     const ROWS: usize = 150_000;
-    let (_folder, store) = fresh_with(|options| options.concurrent_queries = 1);
+    let (_folder, store) = fresh_with(|options| (options.concurrent_queries, options.express_queries) = (1, 0));
     let unread = store.query(spec(&format!("SELECT * FROM range({ROWS})"), &[])).await.unwrap();
     run(&store, spec("SELECT 2", &[])).await.unwrap();
     assert_eq!(read_on(unread).await, (ROWS, false));

@@ -92,7 +92,7 @@ async fn a_split_that_is_prepared_before_or_during_a_stream_loses_no_row() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_has_no_time_limit_unless_it_blocks_a_checkpoint() {
     const LONGEST: Duration = Duration::from_millis(100);
-    let ((_from, from), (_to, to)) = (fresh_with(|options| options.longest_query = LONGEST), fresh());
+    let ((_from, from), (_to, to)) = (fresh_with(|options| options.longest_copy = LONGEST), fresh());
     fill(&from, 1, 2, 0).await;
     let (sender, mut pieces) = mpsc::channel(1);
     let stream = tokio::spawn({

@@ -21,7 +21,7 @@ use self::visible::VisibleWrites;
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::read_index::{self, wait_for_each};
-use crate::rows::{QueryAnswer, Statement};
+use crate::rows::{QueryOutcome, Statement};
 use crate::transactions::snapshot::Reader;
 use crate::{Indexes, splits};
 
@@ -31,7 +31,7 @@ const CATCH_UP: Duration = Duration::from_secs(2);
 /// The frames of the answer: a start, batches and an end. An error may come at any point.
 pub(crate) async fn query(member: &Member, request: QueryRequest) -> BoxStream<'static, QueryFrame> {
     match start(member, request).await {
-        Ok(answer) => with_first_rows(answer.frames).await,
+        Ok(frames) => with_first_rows(frames).await,
         Err(error) => stream::iter([QueryFrame { frame: Some(query_frame::Frame::Error(error)) }]).boxed(),
     }
 }
@@ -45,9 +45,7 @@ async fn with_first_rows(frames: BoxStream<'static, QueryFrame>) -> BoxStream<'s
     stream::iter(first).chain(frames).boxed()
 }
 
-/// Returns once the statement has its view of the rows, and that is checked. The first rows may take hours more, in
-/// which a split or an expiry of history does it no harm.
-async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer, QueryError> {
+async fn start(member: &Member, mut request: QueryRequest) -> Result<BoxStream<'static, QueryFrame>, QueryError> {
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms.into());
     let tables = request.tables.iter().map(|text| table(text)).collect::<Result<Vec<_>, _>>()?;
     let given = std::mem::take(&mut request.given).into_iter().map(|given| Ok((table(&given.table)?, given.rows)));
@@ -100,8 +98,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         let stamp = Box::pin(reader.newest_commit(bounds)).await.map_err(|groups| not_ready(&groups))?;
         check_map(member, &groups, request.splits)?;
         let start = query_frame::Frame::Start(QueryStart { snapshot: stamp.0, answered, ..QueryStart::default() });
-        let frames = stream::iter([QueryFrame { frame: Some(start) }]).boxed();
-        return Ok(QueryAnswer { applied: BTreeMap::new(), without_rows: false, frames });
+        return Ok(stream::iter([QueryFrame { frame: Some(start) }]).boxed());
     }
     let run = |writes: &VisibleWrites, table_snapshots| {
         let timeout = deadline.saturating_duration_since(Instant::now());
@@ -129,7 +126,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
         let least = bounds.entry(GroupId(bound.partition)).or_default();
         *least = LogIndex(bound.least_index).max(*least);
     }
-    let (writes, answer) = match early.zip(known) {
+    let (writes, mut answer) = match early.zip(known) {
         Some((answer, visibility)) => (VisibleWrites::applied(bounds, visibility), answer?),
         None => {
             let reader = Reader { deadline: wait_until, ..reader };
@@ -153,25 +150,32 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<QueryAnswer
             (writes, answer)
         }
     };
-    check_map(member, &groups, request.splits)?;
-    // Applied entries may have disappeared before the rows were read. A partition that moved away has no rows and no
-    // applied index in the answer, and one that came back starts again.
-    let missing = statement.partitions.iter().filter(|partition| {
-        answer.applied.get(partition).is_none_or(|applied| *applied < writes.must_be_applied(**partition))
-    });
-    let missing: Vec<u32> = missing.map(|partition| partition.0).collect();
-    if !missing.is_empty() {
-        return Err(not_here(missing));
+    // Each view of the rows is checked as soon as the statement has it. The first rows may take hours more, in which a
+    // split or an expiry of history does no harm.
+    loop {
+        check_map(member, &groups, request.splits)?;
+        // Applied entries may have disappeared before the rows were read. A partition that moved away has no rows and no
+        // applied index in the answer, and one that came back starts again.
+        let missing = statement.partitions.iter().filter(|partition| {
+            answer.applied.get(partition).is_none_or(|applied| *applied < writes.must_be_applied(**partition))
+        });
+        let missing: Vec<u32> = missing.map(|partition| partition.0).collect();
+        if !missing.is_empty() {
+            return Err(not_here(missing));
+        }
+        if writes.stamp().is_some_and(|stamp| !reader.has_history(stamp)) {
+            return Err(failure(Code::SnapshotTooOld, "the history of a table does not reach back so far".to_owned()));
+        }
+        time_travel::check_histories(reader, &tables)?;
+        // A table without a row here is new, or it was dropped between the check of the catalog and the query.
+        if consistency != Consistency::Stale && answer.without_rows {
+            read_indexes(member, &groups, &tables, deadline).await?;
+        }
+        match answer.outcome.await {
+            QueryOutcome::Frames(frames) => return Ok(writes.describe(frames, &statement.watched)),
+            QueryOutcome::BegunAgain(again) => answer = again,
+        }
     }
-    if writes.stamp().is_some_and(|stamp| !reader.has_history(stamp)) {
-        return Err(failure(Code::SnapshotTooOld, "the history of a table does not reach back so far".to_owned()));
-    }
-    time_travel::check_histories(reader, &tables)?;
-    // A table without a row here is new, or it was dropped between the check of the catalog and the query.
-    if consistency != Consistency::Stale && answer.without_rows {
-        read_indexes(member, &groups, &tables, deadline).await?;
-    }
-    Ok(writes.describe(answer, &statement.watched))
 }
 
 fn check_map(member: &Member, groups: &[LocalReplica], splits: u32) -> Result<(), QueryError> {

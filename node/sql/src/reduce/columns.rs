@@ -29,6 +29,22 @@ pub(super) fn name_columns(table_refs: &TableRefs<'_>, tree: &mut Tree) {
     }
 }
 
+/// The columns that a query may read, in lower case. `json` is its syntax tree. None if it may read unnamed ones too.
+pub fn named_columns(json: &str) -> Option<BTreeSet<String>> {
+    let tree = Tree::parse(json).ok()?;
+    let rows: BTreeSet<String> = tree.exprs().filter_map(possible_row).collect();
+    let is_read_by_name = |relation: &TableRef| match &relation.kind {
+        TableKind::Base(_) => {
+            relation.column_aliases().is_empty() && !rows.contains(&relation.exposed_name().to_ascii_lowercase())
+        }
+        TableKind::Join(join) => join.matching != Matching::Natural,
+        TableKind::Pivot(_) | TableKind::Show(_) => false,
+        _ => true,
+    };
+    // A join with an alias is a subquery with a star.
+    (!tree.has(Expr::is_nameless) && tree.relations().all(is_read_by_name)).then(|| names(&tree).into_keys().collect())
+}
+
 /// All names in a part of the tree that may refer to columns, in lower case, and how often each one occurs.
 fn names(part: &impl Visit) -> BTreeMap<String, usize> {
     let using = part.relations().filter_map(TableRef::as_join).flat_map(|join| &join.using);

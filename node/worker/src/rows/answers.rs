@@ -153,7 +153,7 @@ impl LockedSlot {
             (start.answered, start.queued_micros) = (bounds(&applied), 0);
         }
         *self.cached = Some(cached);
-        Some(QueryAnswer { applied, without_rows: false, frames: stream::iter(frames.into_iter().map(frame)).boxed() })
+        Some(QueryAnswer::complete(applied, false, frames))
     }
 
     /// Passes an answer's frames on, and caches the answer if it is small and complete.

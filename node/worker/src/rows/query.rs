@@ -1,20 +1,22 @@
 //! Runs a statement over the store's rows, and streams the result in frames.
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use raftduck_duckdb::{QueryError, QueryTable};
-use raftduck_engine::{Damage, QuerySpec, QueryStream, Store};
-use raftduck_model::{PartitionId, Table, TableId};
-use raftduck_replica::{QueryAnswer, Statement};
+use raftduck_engine::{Damage, QuerySpec, QueryStream, Readiness, ResultInfo, Store};
+use raftduck_model::{LogIndex, PartitionId, Table, TableId};
+use raftduck_replica::{QueryAnswer, QueryOutcome, Statement};
 use raftduck_rows::batch::{self, Pieces};
 use raftduck_wire::proto::store::query_error::{Code, Resource};
 use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{self, Premise, QueryEnd, QueryFrame, QueryStart};
 
-use super::answers::AnswerCache;
+use super::answers::{AnswerCache, LockedSlot};
 use super::{bounds, frame};
 
 /// Runs the statement. Its rows are read from DuckDB as the caller takes them.
@@ -38,8 +40,7 @@ pub(crate) async fn query(
     {
         let changed = bounds(&statement.unless_changed_since);
         let start = QueryStart { answered: bounds(&applied), changed, unchanged: true, ..start() };
-        let frames = [Frame::Start(start), Frame::End(QueryEnd::default())].map(frame);
-        return Ok(QueryAnswer { applied, without_rows: false, frames: stream::iter(frames).boxed() });
+        return Ok(QueryAnswer::complete(applied, false, vec![Frame::Start(start), Frame::End(QueryEnd::default())]));
     }
     if statement.least.is_empty() {
         // The statement would see what is applied now, and so does the answer of an equal one that begins later.
@@ -72,6 +73,7 @@ pub(crate) async fn query(
         max_rows: statement.max_rows,
         memory_bytes: statement.memory_bytes,
         caller: statement.caller,
+        statement: 0,
         timeout: statement.timeout.saturating_sub(started.elapsed()),
     };
     let mut changed_before = None;
@@ -85,19 +87,45 @@ pub(crate) async fn query(
         }
     }
     let answer = engine.query(spec).await.map_err(|error| failure(&error, engine.damage()))?;
-    let (applied, without_rows) = (answer.info.applied.clone(), answer.info.without_rows);
-    let damage = engine.damage().clone();
-    let has_seen_changes = changed_before.as_ref().is_none_or(|changed| {
-        applied.iter().all(|(partition, applied)| changed.get(partition).is_some_and(|changed| changed <= applied))
-    });
-    let frames = match slot {
-        Some(slot) if applied.len() == held && !without_rows && !answer.info.is_filtered && has_seen_changes => {
-            let changed = changed_before.unwrap_or_else(|| answer.info.changed.clone());
-            slot.record(applied.clone(), changed, frames(answer, damage, encode)).boxed()
+    Ok(Running { answer, slot, held, changed_before, damage: engine.damage().clone(), encode }.begun())
+}
+
+/// A statement whose first rows are not there yet.
+struct Running {
+    answer: QueryStream,
+    /// Where to cache the answer.
+    slot: Option<LockedSlot>,
+    /// The number of partitions that it reads.
+    held: usize,
+    changed_before: Option<BTreeMap<PartitionId, LogIndex>>,
+    damage: Damage,
+    encode: Encode,
+}
+
+impl Running {
+    fn begun(mut self) -> QueryAnswer {
+        let (applied, without_rows) = (self.answer.info.applied.clone(), self.answer.info.without_rows);
+        let outcome = async move {
+            match self.answer.ready().await {
+                Readiness::Ready => QueryOutcome::Frames(self.frames()),
+                Readiness::BegunAgain => QueryOutcome::BegunAgain(self.begun()),
+            }
+        };
+        QueryAnswer { applied, without_rows, outcome: Box::pin(outcome) }
+    }
+
+    fn frames(self) -> BoxStream<'static, QueryFrame> {
+        let Self { answer, slot, held, changed_before, damage, encode } = self;
+        let ResultInfo { applied, changed, without_rows, is_filtered } = answer.info.clone();
+        let has_seen_changes = changed_before.as_ref().is_none_or(|changed| {
+            applied.iter().all(|(partition, applied)| changed.get(partition).is_some_and(|changed| changed <= applied))
+        });
+        let frames = frames(answer, damage, encode);
+        match slot.filter(|_| applied.len() == held && !without_rows && !is_filtered && has_seen_changes) {
+            Some(slot) => slot.record(applied, changed_before.unwrap_or(changed), frames).boxed(),
+            None => frames.boxed(),
         }
-        _ => frames(answer, damage, encode).boxed(),
-    };
-    Ok(QueryAnswer { applied, without_rows, frames })
+    }
 }
 
 /// Whether this replica has applied the last change that the earlier answer had, and no later one, and whether the

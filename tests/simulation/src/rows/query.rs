@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use futures::StreamExt;
 use raftduck_model::{LogIndex, PartitionId, TableId};
 use raftduck_replica::{QueryAnswer, Statement};
 use raftduck_wire::proto::store::query_frame::Frame;
-use raftduck_wire::proto::store::{PartitionBound, QueryEnd, QueryFrame, QueryStart};
+use raftduck_wire::proto::store::{PartitionBound, QueryEnd, QueryStart};
 
 use super::{MemoryRows, Partition, decode, encode};
 use crate::history::Coin;
@@ -64,8 +63,7 @@ pub fn query(rows: &MemoryRows, statement: &Statement) -> QueryAnswer {
         Frame::Batch(encode(found.iter().flat_map(|row| row.to_numbers()))),
         Frame::End(QueryEnd { rows: found.len() as u64, ..QueryEnd::default() }),
     ];
-    let frames = futures::stream::iter(frames.map(|frame| QueryFrame { frame: Some(frame) })).boxed();
-    QueryAnswer { applied, without_rows: found.is_empty(), frames }
+    QueryAnswer::complete(applied, found.is_empty(), frames.into())
 }
 
 fn applied_rows(state: &Partition, partition: PartitionId, table: TableId, statement: &Statement) -> Vec<FoundRow> {

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::stream::BoxStream;
 use raftduck_model::table::HIDDEN_BYTES;
 use raftduck_model::{CommittedAppend, GroupId, LogIndex, Part, PartitionId, Stamp, TableId};
 use raftduck_txn::Visibility;
-use raftduck_wire::proto::store::QueryStart;
 use raftduck_wire::proto::store::query_frame::Frame;
+use raftduck_wire::proto::store::{QueryFrame, QueryStart};
 use tokio::time::Instant;
 
 use crate::Indexes;
@@ -16,7 +17,7 @@ use crate::local_replica::LocalReplica;
 use crate::lookahead::TableChanges;
 use crate::member::Member;
 use crate::read_index::wait_for_each;
-use crate::rows::{QueryAnswer, Statement};
+use crate::rows::Statement;
 
 /// How long a statement waits for new rows to be applied, before it reads them from their entries. Applied rows are read
 /// faster, and the result can be cached.
@@ -96,11 +97,15 @@ impl VisibleWrites {
 
     /// Adds to the answer's start what the statement has seen beyond the applied entries. The gateway sends these
     /// positions with the statement's further queries, which read other tables.
-    pub(super) fn describe(self, answer: QueryAnswer, watched: &[TableId]) -> QueryAnswer {
+    pub(super) fn describe(
+        self,
+        frames: BoxStream<'static, QueryFrame>,
+        watched: &[TableId],
+    ) -> BoxStream<'static, QueryFrame> {
         let changes = self.unapplied.iter().filter(|append| watched.contains(&append.table));
         let changed: BTreeMap<u32, u64> = changes.map(|append| (append.partition.0, append.index.0)).collect();
         let (stamp, bounds) = (self.stamp().unwrap_or_default(), self.bounds);
-        let frames = answer.frames.map(move |mut frame| {
+        let frames = frames.map(move |mut frame| {
             if let Some(Frame::Start(QueryStart { answered, applied, changed: last_changes, snapshot, .. })) =
                 &mut frame.frame
             {
@@ -114,7 +119,7 @@ impl VisibleWrites {
             }
             frame
         });
-        QueryAnswer { frames: frames.boxed(), ..answer }
+        frames.boxed()
     }
 }
 

@@ -86,6 +86,7 @@ impl Worker {
             credential: Credential::new(TOKEN),
             memory_bytes: 256 << 20,
             threads: 1,
+            max_memory_bytes: 0,
             spill_bytes: 64 << 20,
             log_bytes: 256 << 20,
             apply_delay: Duration::from_millis(50),

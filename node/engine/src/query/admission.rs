@@ -1,0 +1,205 @@
+//! When a query runs, with how much memory, and whether it runs again.
+//!
+//! Until its reader has a row, a query can begin anew. It does so if it is too long for an express lane, if it lacks
+//! memory, and if it has read the store's file for so long that checkpoints suffer.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raftduck_duckdb::lanes::{Slot, Ticket};
+use raftduck_duckdb::running::Query;
+use raftduck_duckdb::{QueryError, QueuePause};
+use raftduck_model::limits;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{sleep, timeout_at};
+
+use super::attempt::{Attempt, Source};
+use super::spec::QuerySpec;
+use super::status::{Listing, QueryWait};
+use super::{Message, ResultInfo, copy};
+use crate::store::memory_limit::INTERVAL;
+use crate::store::{Store, WeakStore};
+
+/// A query that seems to end within this time stays on the store's file.
+const SOON: Duration = Duration::from_secs(30);
+
+/// How much memory the operators of an attempt may hold.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Grant {
+    /// An equal part with the long queries that run already.
+    Shared,
+    /// All that there is. No other query gets a regular slot meanwhile.
+    Alone,
+    /// Alone too, but so little that they spill early. That leaves room for what cannot spill.
+    Frugal,
+}
+
+/// The state of a query across its attempts.
+pub(super) struct Admission {
+    store: WeakStore,
+    spec: QuerySpec,
+    arrived: Instant,
+    deadline: Instant,
+    ticket: Ticket,
+    slot: Option<Slot>,
+    grant: Grant,
+    /// The last attempt, and its limit.
+    last: Option<(Arc<Query>, u64)>,
+    source: Source,
+    alone: Option<(OwnedMutexGuard<()>, QueuePause)>,
+    pub listing: Listing,
+}
+
+impl Admission {
+    pub(super) fn new(store: &Store, spec: QuerySpec) -> Self {
+        let arrived = Instant::now();
+        Self {
+            store: store.downgrade(),
+            arrived,
+            deadline: arrived + spec.timeout.min(limits::STATEMENT_TIME),
+            // Queries of unknown callers count as those of a single one, so that they leave a slot to others too.
+            ticket: store.slots().lanes.ticket(Some(spec.caller)),
+            slot: None,
+            grant: Grant::Shared,
+            last: None,
+            source: Source::File,
+            alone: None,
+            listing: store.slots().listed.add(spec.statement),
+            spec,
+        }
+    }
+
+    fn store(&self) -> Result<Store, QueryError> {
+        self.store.upgrade().ok_or(QueryError::Closing)
+    }
+
+    /// Waits for its turn, and begins an attempt. Also returns the time from the query's arrival to that turn.
+    pub(super) async fn begin(&mut self) -> Result<(Attempt, ResultInfo, Duration), QueryError> {
+        loop {
+            let store = self.store()?;
+            let slot = match self.slot.take() {
+                Some(slot) => slot,
+                None => {
+                    self.listing.waits(QueryWait::Slot);
+                    store.slots().acquire(&mut self.ticket, &store.shared().running, self.deadline).await?
+                }
+            };
+            self.slot = Some(slot.clone());
+            if self.grant != Grant::Shared && self.alone.is_none() {
+                self.listing.waits(QueryWait::Memory);
+                let alone = timeout_at(self.deadline.into(), wait_for_memory(&store, self.arrived)).await;
+                self.alone = Some(alone.map_err(|_| QueryError::Memory("other queries kept it".into()))?);
+            }
+            let (queued, memory_bytes) = (self.arrived.elapsed(), self.memory_bytes(&store));
+            let spec = QuerySpec { memory_bytes: Some(memory_bytes), ..self.spec.clone() };
+            let registered = store.shared().running.register_statement(spec.caller, self.arrived, self.deadline);
+            self.listing.runs(&registered.0);
+            self.last = Some((Arc::clone(&registered.0), memory_bytes));
+            match Attempt::begin(&store, spec, self.source, registered, slot).await {
+                Ok((attempt, info)) => return Ok((attempt, info, queued)),
+                // Only a copy takes so long to begin that others may need its memory meanwhile.
+                Err(error) if self.source == Source::Copy && self.recovers_from(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn memory_bytes(&self, store: &Store) -> u64 {
+        let (options, running) = (&store.shared().options, &store.shared().running);
+        let others = running.statements_older_than(INTERVAL) as u64;
+        let bytes = match self.grant {
+            // A small store counts on these limits when it checks that a commit has room.
+            Grant::Shared if !options.applies_during_checkpoints => options.query_memory_bytes,
+            Grant::Shared => options.lone_query_bytes() / (others + 1),
+            Grant::Alone => options.lone_query_bytes(),
+            Grant::Frugal => options.query_memory_bytes,
+        };
+        bytes.max(options.query_memory_bytes).min(self.spec.memory_bytes.unwrap_or(u64::MAX))
+    }
+
+    /// The attempt's first rows, end or error. None if the query has to begin again.
+    pub(super) async fn first_message(&mut self, attempt: &mut Attempt) -> Option<Message> {
+        // Rows are held back in an express lane, since their query could not give way afterwards.
+        if let Some(slot) = self.slot.as_ref().filter(|slot| slot.expires().is_some()) {
+            let may_go_on = tokio::select! {
+                biased;
+                () = attempt.finished() => true,
+                is_promoted = self.ticket.promote(slot) => is_promoted,
+            };
+            if !may_go_on {
+                self.slot = None;
+                return None;
+            }
+        }
+        let query = Arc::clone(&attempt.query);
+        let message = tokio::select! {
+            biased;
+            message = attempt.receive() => message,
+            () = should_copy(&self.store, &self.spec, &query) => {
+                self.source = Source::Copy;
+                return None;
+            }
+        };
+        match message {
+            Message::Failed(error) if self.recovers_from(&error) => None,
+            message => Some(message),
+        }
+    }
+
+    /// Whether another attempt may do better. If so, prepares it.
+    fn recovers_from(&mut self, error: &QueryError) -> bool {
+        let (QueryError::Memory(_), Ok(store), Some((query, bytes))) = (error, self.store(), self.last.take()) else {
+            return false;
+        };
+        if self.slot.take_if(|slot| slot.expires().is_some()).is_some() {
+            return true;
+        }
+        let options = &store.shared().options;
+        let most = options.lone_query_bytes().min(self.spec.memory_bytes.unwrap_or(u64::MAX));
+        let had_all = bytes >= most && !query.had_company() && query.ended().is_none();
+        self.grant = match self.grant {
+            Grant::Shared if !had_all => Grant::Alone,
+            Grant::Shared | Grant::Alone if bytes > options.query_memory_bytes => Grant::Frugal,
+            _ => return false,
+        };
+        tracing::info!(%error, "a query runs again alone");
+        true
+    }
+}
+
+/// Waits until other queries hold little memory, and keeps new ones from taking it. Those that arrived later give way if
+/// they can run again, and the others are waited for. So the oldest query always gets its turn.
+async fn wait_for_memory(store: &Store, arrived: Instant) -> (OwnedMutexGuard<()>, QueuePause) {
+    let (shared, slots) = (store.shared(), store.slots());
+    // The last measurement may include the failed attempt.
+    sleep(2 * INTERVAL).await;
+    loop {
+        let alone = (Arc::clone(&slots.alone).lock_owned().await, slots.lanes.regular.pause());
+        loop {
+            if shared.memory.query_bytes() == 0 {
+                return alone;
+            }
+            if !shared.running.interrupt_younger_than(arrived) {
+                break;
+            }
+            sleep(INTERVAL).await;
+        }
+        drop(alone);
+        sleep(INTERVAL).await;
+    }
+}
+
+/// Returns once the store has asked the query to leave its file, and starting again on a copy is worth it.
+async fn should_copy(store: &WeakStore, spec: &QuerySpec, query: &Query) {
+    loop {
+        query.asked_to_leave().await;
+        let (run, left) = (query.age(), query.deadline().saturating_duration_since(Instant::now()));
+        let rest = query.progress().filter(|done| *done > 0.0).map(|done| run.as_secs_f64() * (1.0 / done - 1.0));
+        let is_worth_it = rest.is_none_or(|rest| rest > SOON.as_secs_f64())
+            && left.as_secs_f64() > 2.0 * (run.as_secs_f64() + rest.unwrap_or_default());
+        if is_worth_it && copy::fits(store, spec).await {
+            return tracing::info!(?run, "a long query starts again on a copy of its rows, so that checkpoints go on");
+        }
+        sleep(SOON / 10).await;
+    }
+}

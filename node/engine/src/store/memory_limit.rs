@@ -1,0 +1,170 @@
+//! DuckDB's memory limit, which follows the demand.
+//!
+//! DuckDB fills any limit with cached blocks, and then the rest of the process could not grow. So the limit is
+//! [`StoreOptions::memory_bytes`], and only queries that need more borrow what the machine has free. Queries can pin all
+//! of a limit, so writers get a reserve on top of it while they work.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use duckdb::Connection;
+use parking_lot::Mutex;
+use raftduck_duckdb::Fault;
+use raftduck_duckdb::resources::Machine;
+
+use crate::store::memory::{MemoryUsage, memory_usage};
+use crate::store::options::StoreOptions;
+use crate::store::shared::Shared;
+
+/// How often the limit is adapted while queries run. Measuring takes DuckDB a millisecond.
+pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) struct MemoryLimit {
+    state: Mutex<State>,
+    /// What the operators of all queries held when it was last measured.
+    query_bytes: AtomicU64,
+}
+
+struct State {
+    connection: Connection,
+    /// The limit without the reserve.
+    bytes: u64,
+    /// What DuckDB was told.
+    set_bytes: u64,
+    /// The number of writers that have the reserve.
+    writers: usize,
+}
+
+impl State {
+    /// Fails if DuckDB cannot evict enough. It keeps its limit then.
+    fn set(&mut self, bytes: u64) -> Result<(), Fault> {
+        if bytes != self.set_bytes {
+            self.connection.execute_batch(&format!("SET GLOBAL memory_limit = '{bytes}B'"))?;
+            self.set_bytes = bytes;
+        }
+        Ok(())
+    }
+}
+
+impl MemoryLimit {
+    pub(crate) fn new(connection: Connection, bytes: u64) -> Self {
+        let state = State { connection, bytes, set_bytes: bytes, writers: 0 };
+        Self { state: Mutex::new(state), query_bytes: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.state.lock().set_bytes
+    }
+
+    pub(crate) fn query_bytes(&self) -> u64 {
+        self.query_bytes.load(Relaxed)
+    }
+
+    /// Has DuckDB evict cached blocks until it holds no more than this, if it can.
+    pub(crate) fn evict_to(&self, bytes: u64) -> Result<(), Fault> {
+        let mut state = self.state.lock();
+        let before = state.set_bytes;
+        if state.set(bytes).is_ok() { state.set(before) } else { Ok(()) }
+    }
+}
+
+/// Memory beyond the limit of queries. It is given back when this is dropped.
+pub(crate) struct Reserve<'a>(&'a Shared);
+
+impl Drop for Reserve<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.memory.state.lock();
+        state.writers -= 1;
+        self.0.enforce_limit(&mut state);
+    }
+}
+
+impl Shared {
+    /// Makes room for a transaction or a checkpoint. None if queries leave enough anyway: a change of the limit also
+    /// empties the caches of DuckDB's allocator.
+    pub(crate) fn reserve_memory(&self) -> Option<Reserve<'_>> {
+        let held = Some(self.memory.query_bytes()).filter(|held| *held > 0)?;
+        let mut state = self.memory.state.lock();
+        if held + self.options.memory_bytes / 4 * 3 < state.bytes {
+            return None;
+        }
+        state.writers += 1;
+        self.enforce_limit(&mut state);
+        Some(Reserve(self))
+    }
+
+    /// Tells DuckDB its limit. If queries have pinned more than that, the youngest gives way.
+    fn enforce_limit(&self, state: &mut State) {
+        let reserve = if state.writers > 0 { self.options.reserve_bytes() } else { 0 };
+        if state.set(state.bytes + reserve).is_err() {
+            self.running.interrupt_youngest();
+        }
+    }
+
+    fn adapt_limit(&self) -> Result<(), Fault> {
+        let mut state = self.memory.state.lock();
+        let usage = self.running.runs_for(INTERVAL / 2).then(|| memory_usage(&state.connection)).transpose()?;
+        let usage = usage.unwrap_or_default();
+        // Less than this is not worth a reserve, and may be no query's at all.
+        let held = Some(usage.operators()).filter(|held| *held > self.options.memory_bytes / 8).unwrap_or_default();
+        self.memory.query_bytes.store(held, Relaxed);
+        state.bytes = next_limit(&self.options, state.bytes, usage, Machine::current());
+        self.enforce_limit(&mut state);
+        drop(state);
+        self.running.sample(usage.operators());
+        Ok(())
+    }
+}
+
+/// Adapts the limit for as long as the store exists.
+pub(crate) fn watch(shared: &Weak<Shared>) {
+    while let Some(shared) = shared.upgrade().filter(|shared: &Arc<Shared>| !shared.checkpoints.has_stopped()) {
+        if let Err(fault) = shared.adapt_limit() {
+            tracing::debug!(%fault, "the memory limit stays as it is");
+        }
+        drop(shared);
+        std::thread::park_timeout(INTERVAL);
+    }
+}
+
+fn next_limit(options: &StoreOptions, limit: u64, usage: MemoryUsage, machine: Machine) -> u64 {
+    let (least, most) = (options.memory_bytes, options.max_memory_bytes);
+    // Operators decide early whether they spill, so the limit has to rise long before they reach it.
+    let threshold = if limit > least { least / 8 } else { least / 4 };
+    if most <= least || usage.operators() < threshold {
+        return least;
+    }
+    // The rest of the process grows too, and so does what DuckDB does not count.
+    let margin = options.reserve_bytes() + 2 * machine.reserve_bytes();
+    let free = |available: u64| (usage.total + available).saturating_sub(margin);
+    let wanted = (options.available_memory)().map_or(most, free).clamp(least, most);
+    if wanted.abs_diff(limit) > most / 32 { wanted } else { limit }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    #[test]
+    fn queries_borrow_what_is_free_for_as_long_as_they_need_it() {
+        let machine = Machine { cpus: 2, memory_bytes: 4_096 << 20 };
+        let next = |available_memory, limit: u64, operators: u64, total: u64| {
+            let options = StoreOptions::new(machine.engine_bytes(), 2, PathBuf::new(), Arc::new(|_| {}));
+            let options = StoreOptions { max_memory_bytes: machine.max_engine_bytes(), available_memory, ..options };
+            let usage = MemoryUsage { total: total << 20, held: operators << 20, tables: 0 };
+            next_limit(&options, limit << 20, usage, machine) >> 20
+        };
+        let (idle, busy, full, unknown) = (|| Some(3_000 << 20), || Some(1_500 << 20), || Some(0), || None);
+        assert_eq!(next(idle, 1_024, 200, 1_024), 1_024, "a full cache is no reason");
+        assert_eq!(next(idle, 1_024, 300, 1_024), 3_072);
+        assert_eq!(next(unknown, 1_024, 300, 1_024), 3_072);
+        assert_eq!(next(busy, 1_024, 300, 1_024), 1_756);
+        assert_eq!(next(busy, 1_756, 200, 1_050), 1_756, "small changes are not made");
+        assert_eq!(next(full, 3_072, 2_000, 3_072), 2_304);
+        assert_eq!(next(full, 1_024, 900, 1_024), 1_024);
+        assert_eq!(next(idle, 3_072, 100, 3_072), 1_024);
+    }
+}
