@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_cluster::catalog::temporary::TemporarySchema;
-use raftduck_cluster::running::RunningQuery;
+use raftduck_cluster::running::{ListedSession, RunningQuery};
 use raftduck_formats::MemoryReserver;
 use raftduck_model::access::Privileges;
 use raftduck_model::catalog::{DatabaseName, SearchPath};
@@ -21,7 +21,6 @@ use raftduck_request::problem::{Code, Problem};
 use raftduck_sql::ParsedStatement;
 use raftduck_sql::session::SessionStatement;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 use uuid::Uuid;
 
@@ -81,17 +80,18 @@ struct Inner {
     notices: Notices,
     /// See [`Session::logged_failures`].
     failures: Arc<AtomicU64>,
-    /// The parent of the tokens of all statements since the last cancellation.
-    cancelled: Mutex<CancellationToken>,
+    /// How others see it, cancel its statements and terminate it.
+    listed: Arc<ListedSession>,
     _place: OwnedSemaphorePermit,
 }
 
 impl Gateway {
-    /// Opens a session, unless the token has too many. `protocol` is only for the query log.
+    /// Opens a session, unless the token has too many. `protocol` is only for lists and logs.
     pub fn session(&self, bearer: Bearer, protocol: &'static str, database: DatabaseName) -> Result<Session, Problem> {
-        let bearer = Arc::new(bearer);
-        let session = Session(Arc::new(Inner {
-            _place: self.take_place(bearer.caller)?,
+        let (place, bearer) = (self.take_place(bearer.caller)?, Arc::new(bearer));
+        let session = Session(Arc::new_cyclic(|inner| Inner {
+            _place: place,
+            listed: self.control.running.open(&bearer, protocol, queries::status_of(inner.clone())),
             gateway: self.clone(),
             renewed: Mutex::new((bearer.clone(), None)),
             has_changes: AtomicBool::default(),
@@ -105,7 +105,6 @@ impl Gateway {
             locks: Mutex::default(),
             notices: Notices::default(),
             failures: Arc::default(),
-            cancelled: Mutex::default(),
         }));
         session.take_role_settings();
         Ok(session)
@@ -164,12 +163,14 @@ impl Session {
 
     async fn run(&self, statement: &Statement, params: Params, options: Options) -> Result<StatementOutcome, Problem> {
         let id = options.id.clone().unwrap_or_else(|| Uuid::now_v7().to_string().into());
+        self.check_not_terminated()?;
         // A ROLLBACK needs no rights, and so no quorum.
         if statement.tag() != "ROLLBACK" {
             self.confirm_rights().await?;
         }
         self.note_change(statement);
-        let logged = self.log(statement.tag(), statement.original()).of_request(&id, &options.meter);
+        let mut logged = self.entry(statement.tag(), statement.original()).of_request(&id, &options.meter);
+        let running = logged.list_in(&self.0.listed);
         if let StatementKind::Session(command) = &statement.kind {
             if let SessionStatement::Chain(ending) = command {
                 return Box::pin(self.chain(*ending, options, logged)).await;
@@ -179,6 +180,7 @@ impl Session {
         let asked = async {
             let mut asked = self.request(statement, params, &options)?;
             asked.call.objects = logged.objects.clone();
+            asked.call.cancelled = running.cancelled.clone();
             if statement.locks.tables.is_empty() {
                 return self.join(asked).await;
             }
@@ -188,14 +190,10 @@ impl Session {
             Ok(asked) => asked,
             Err(problem) => return results::logged(Err(problem), logged),
         };
-        let RequestContext { caller, meter, cancelled, .. } = asked.call();
-        let list = || {
-            self.gateway().control.running.begin(id, *caller, statement.original(), meter.clone(), cancelled.clone())
-        };
+        let list = || self.gateway().control.running.query(running);
         if statement.is_read_only() {
             return results::logged(self.query(&asked, list()).await, logged);
         }
-        // Only a statement that reads can be cancelled.
         let listed = (!statement.is_plain_insert()).then(list);
         let (session, statement) = (self.clone(), statement.clone());
         self.to_end(async move {
@@ -234,11 +232,11 @@ impl Session {
             // A plan names and counts the rows behind a view.
             self.bearer().check_unlimited(Role::Read, "use EXPLAIN")?;
         }
-        let (Inner { gateway, notices, cancelled, .. }, bearer) = (&*self.0, self.bearer());
+        let (Inner { gateway, notices, listed, .. }, bearer) = (&*self.0, self.bearer());
         let beside = options.reservation.as_ref().map_or(0, |reservation| reservation.bytes());
         let call = RequestContext {
             key: options.key.clone(),
-            cancelled: cancelled.lock().child_token(),
+            cancelled: listed.cancelled().child_token(),
             notices: notices.clone(),
             room: bearer.bounds.within(gateway.bodies.growing(bearer.caller, beside)?),
             ..self.context(options.meter.clone())
@@ -273,6 +271,7 @@ impl Session {
     }
 
     fn admit(&self, role: Role, in_scope: Result<(), Problem>) -> Result<(), Problem> {
+        self.check_not_terminated()?;
         if !self.gateway().auth.is_current(&self.0.bearer) {
             return Err(Problem::new(Code::Unauthorized, "the token was removed or changed").hint("connect again"));
         }
@@ -335,7 +334,7 @@ impl Session {
 
     /// Cancels the statement that runs, and the results that are still open.
     pub fn cancel(&self) {
-        std::mem::take(&mut *self.0.cancelled.lock()).cancel();
+        self.0.listed.cancel();
     }
 
     pub fn take_notices(&self) -> Vec<Notice> {

@@ -26,9 +26,11 @@ use tonic::Streaming;
 
 use crate::audit::{AuditEntry, UsedObjects, is_change};
 use crate::control::Control;
+use crate::running::{ListedSession, Listing, Run, RunningStatement};
 
 pub(crate) mod entries;
-pub(crate) mod text;
+mod shape;
+mod text;
 
 use entries::{Entry, Unsent};
 
@@ -51,6 +53,11 @@ pub struct Logged {
     failures: Option<Arc<AtomicU64>>,
     audited: Option<Box<Audited>>,
     pub objects: UsedObjects,
+    /// What it is added to the totals under. None if it does not run.
+    shape: Option<String>,
+    /// Those of the earlier statements of its script, which has one meter.
+    rows_read_before: u64,
+    listing: Option<Listing>,
 }
 
 /// What the audit log needs beside the entry.
@@ -65,15 +72,26 @@ fn abridged(text: &str) -> String {
     text[..text.floor_char_boundary(TEXT_BYTES)].to_owned()
 }
 
+/// Whether the text of an entry of this kind is the name of a table.
+pub fn is_for_table(kind: &str) -> bool {
+    matches!(kind, "UPLOAD" | "CHANGES")
+}
+
 impl Logged {
     pub fn begin(control: &Arc<Control>, bearer: &Bearer, protocol: &str, kind: &str, sql: &str) -> Self {
+        let sql = text::redacted(sql);
+        let shape = match kind {
+            "SQL" | "REQUEST" | "ENQUEUE" | "SCHEDULE" | "DROP SCHEDULE" => None,
+            _ if is_for_table(kind) => Some(format!("{kind} {}", abridged(&sql))),
+            _ => Some(shape::shape(&sql)),
+        };
         let entry = Entry {
             caller: bearer.caller.number(),
             began: format!("{:.6}", Timestamp::now()),
             token: bearer.name().to_owned(),
             protocol: protocol.to_owned(),
             kind: abridged(kind),
-            sql: text::condensed(sql),
+            sql: text::condensed(&sql),
             outcome: Code::Cancelled.as_str().to_owned(),
             gateway: control.name.clone(),
             ..Entry::default()
@@ -93,7 +111,21 @@ impl Logged {
             failures: None,
             audited,
             objects,
+            shape,
+            rows_read_before: 0,
+            listing: None,
         }
+    }
+
+    /// Whether it is a statement or an upload, and not only refused or stored for later.
+    pub fn runs(&self) -> bool {
+        self.shape.is_some()
+    }
+
+    /// Lists it as a statement of the session until it is logged.
+    pub fn list_in(&mut self, session: &Arc<ListedSession>) -> Arc<RunningStatement> {
+        let sql = self.shape.as_ref().filter(|_| is_for_table(&self.entry.kind)).unwrap_or(&self.entry.sql);
+        self.listing.insert(session.begin(self.entry.id.clone(), sql, self.meter.clone())).statement.clone()
     }
 
     /// With `is_due`, it goes into the audit log at every level.
@@ -127,6 +159,7 @@ impl Logged {
 
     pub fn of_request(mut self, id: &str, meter: &Meter) -> Self {
         (self.entry.id, self.meter) = (Some(id.to_owned()), meter.clone());
+        self.rows_read_before = meter.rows_read();
         self
     }
 
@@ -148,6 +181,17 @@ impl Drop for Logged {
         self.entry.rows_read = self.meter.statistics().and_then(|statistics| statistics.rows_read);
         if let Some(failures) = self.failures.as_ref().filter(|_| self.entry.outcome != OK) {
             failures.fetch_add(1, Ordering::Relaxed);
+        }
+        if let Some(shape) = &self.shape {
+            self.control.running.totals.add(Run {
+                caller: self.entry.caller,
+                user_name: &self.entry.token,
+                shape,
+                has_failed: self.entry.outcome != OK,
+                elapsed_ms: self.entry.elapsed_ms,
+                rows: self.entry.row_count.unwrap_or_default(),
+                rows_read: self.entry.rows_read.unwrap_or_default().saturating_sub(self.rows_read_before),
+            });
         }
         self.audited.iter().for_each(|audited| self.audit(audited));
         self.control.query_log.unsent.lock().push(std::mem::take(&mut self.entry));

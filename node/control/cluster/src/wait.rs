@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use jiff::Timestamp;
 use raftduck_model::ledger::{Owner, TxnId};
 use raftduck_model::meta::Meta;
 use raftduck_model::{PartitionId, TableId, kv};
@@ -17,6 +18,7 @@ use tokio::time::{Instant, timeout};
 use crate::control::Control;
 use crate::keeper::{Party, State};
 use crate::route::AppendError;
+use crate::running::{LockWait, Wanted};
 use crate::waiter::Waiter;
 use crate::write_error::WriteError;
 
@@ -47,6 +49,9 @@ pub(crate) struct Wait<'a> {
     next_search: Instant,
     /// Since when it is the youngest in a cycle.
     victim_since: Option<Instant>,
+    wanted: Wanted,
+    /// Shows it among its session's waits, once another transaction has been in its way.
+    listed: Option<Arc<LockWait>>,
 }
 
 impl<'a> Wait<'a> {
@@ -55,7 +60,9 @@ impl<'a> Wait<'a> {
         let (waiter, began, is_stand_in) = (control.waiter(), Instant::now(), own.is_none());
         let party = own.unwrap_or_else(|| {
             let owner = Owner { gateway: control.name.clone(), caller: waiter.options.caller, is_detached: false };
-            Party::stand_in(control.router.clone(), owner, bucket_of(control, waiter.row_places.id))
+            let party = Party::stand_in(control.router.clone(), owner, bucket_of(control, waiter.row_places.id));
+            control.note_transaction(party.clone());
+            party
         });
         let deadline = waiter.options.statement_timeout.map_or(deadline, |most| deadline.min(began + most));
         Self {
@@ -71,11 +78,20 @@ impl<'a> Wait<'a> {
             next_renewal: began,
             next_search: began + POLL_INTERVAL,
             victim_since: None,
+            wanted: Wanted::Rows(None),
+            listed: None,
         }
     }
 
     /// Makes it wait in order of arrival. See [`Ticket::reserves_all`].
     pub(crate) fn queue_for(&mut self, partition: PartitionId, resource: Resource, claim: Claim, reserves_all: bool) {
+        self.wanted = match resource {
+            Resource::Rows(table) => Wanted::Rows(Some(table)),
+            Resource::Table(table) if claim == Claim::Exclusive => Wanted::WholeTable(table),
+            Resource::Table(table) => Wanted::TableToWrite(table),
+            Resource::NamedLock(_) if claim.values() > 0 => Wanted::Rows(None),
+            Resource::NamedLock(_) => Wanted::Other,
+        };
         let lifetime = match resource {
             // Otherwise a long statement would never reach its first write between two lockers.
             Resource::Table(_) => TURN_TIME + 2 * self.waiter.attempt_time(),
@@ -155,6 +171,7 @@ impl<'a> Wait<'a> {
 
     /// Waits until a transaction has changed or ended its draft.
     pub(crate) fn for_draft(&mut self, holder: TxnId) -> BoxFuture<'_, Result<(), WriteError>> {
+        self.wanted = Wanted::Other;
         let seen = self.control.watch().borrow().meta.draft(holder).map(|draft| draft.version);
         Box::pin(self.for_catalog(move |meta| (meta.draft(holder)?.version == seen?).then_some(holder)))
     }
@@ -191,6 +208,7 @@ impl<'a> Wait<'a> {
 
     /// Enforces the limits, and records the wait. If it finds a cycle, it returns the youngest transaction in that.
     async fn check(&mut self, holder: TxnId) -> Result<Option<TxnId>, WriteError> {
+        self.list(holder);
         let (now, options) = (Instant::now(), &self.waiter.options);
         self.has_waited = true;
         if options.cancelled.is_cancelled() {
@@ -210,6 +228,15 @@ impl<'a> Wait<'a> {
         self.victim_since.take_if(|_| youngest.is_none());
         self.next_search = now + POLL_INTERVAL;
         Ok(youngest)
+    }
+
+    fn list(&mut self, holder: TxnId) {
+        if self.listed.as_ref().is_none_or(|listed| listed.holder != holder)
+            && let Some(session) = self.control.session.upgrade()
+        {
+            let since = Timestamp::now().checked_sub(self.began.elapsed()).unwrap_or_default();
+            self.listed = Some(session.note_wait(LockWait::new(self.wanted, since, holder)));
+        }
     }
 
     async fn find_cycle(&self, mut holder: TxnId) -> Option<TxnId> {

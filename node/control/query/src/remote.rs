@@ -217,6 +217,7 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         uncommitted: asked.snapshot == Snapshot::Uncommitted,
         speculative: asked.snapshot == Snapshot::Speculative,
         profile: is_explained,
+        statement: asked.call.meter.number(),
         ..QueryRequest::default()
     };
     let response = if query.may_have_given

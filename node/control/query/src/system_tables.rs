@@ -1,5 +1,5 @@
 //! System tables. Those of the schema `raftduck`, such as `raftduck.kv`, show what the API says about keys, jobs,
-//! schedules, stores, partitions and queries. Those of `information_schema` show the catalog, which many tools read
+//! schedules, stores, partitions and sessions. Those of `information_schema` show the catalog, which many tools read
 //! first.
 //!
 //! Statements that read them run in a query process, which receives their rows like those of stores.
@@ -30,6 +30,7 @@ use crate::error::internal;
 use crate::{Execution, StatementError, StatementRequest};
 
 mod access;
+mod activity;
 mod definitions;
 mod listing;
 
@@ -88,10 +89,7 @@ pub(crate) async fn send_rows(
             };
             rows.send(status::cluster(&control.view()).partitions.into_iter().map(partition)).await?;
         }
-        Source::Queries => {
-            let queries = control.running.list(Some(asked.call.bearer.caller));
-            rows.send(queries.into_iter().map(|query| with(of(query), [("gateway", json!(control.name))]))).await?;
-        }
+        Source::Activity(listing) => rows.send(activity::rows(work, listing).await.into_iter()).await?,
         Source::QueryLog => {
             control.view().meta.require(Feature::QueryLog)?;
             if matches!(asked.call.bearer.caller, Caller::Jobs | Caller::Views) {

@@ -1,6 +1,8 @@
 //! Measures the time and resources that a request takes.
 
-use std::sync::Arc;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -52,10 +54,14 @@ pub type StoreTrace = (StoreAnswer, Duration, Duration);
 /// The most answers that are recorded for a query. There are as many as stores times tables, so usually few.
 const TRACED: usize = 10_000;
 
+/// It begins at random, so that the numbers of two gateways do not meet.
+static NEXT_NUMBER: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(0)));
+
 /// The measurements of one request, from its arrival on. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Meter {
     arrived: Instant,
+    number: u64,
     counted: Arc<Mutex<Measurements>>,
 }
 
@@ -119,7 +125,7 @@ impl Measurements {
 impl Default for Meter {
     /// Starts to measure a request that arrives now.
     fn default() -> Self {
-        Self { arrived: Instant::now(), counted: Arc::default() }
+        Self { arrived: Instant::now(), number: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed), counted: Arc::default() }
     }
 }
 
@@ -127,6 +133,11 @@ impl Meter {
     /// When the request's head arrived.
     pub fn arrived(&self) -> Instant {
         self.arrived
+    }
+
+    /// What the stores know the request's queries by.
+    pub fn number(&self) -> u64 {
+        self.number
     }
 
     pub fn elapsed(&self) -> Duration {

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use raftduck_cluster::audit::AuditEntry;
-use raftduck_cluster::query_log::Logged;
+use raftduck_cluster::query_log::{Logged, is_for_table};
 use raftduck_model::access::AuditLevel;
 use raftduck_request::caller::Bearer;
 use raftduck_request::problem::Problem;
@@ -41,11 +41,20 @@ impl Gateway {
 }
 
 impl Session {
+    /// Begins an entry. What runs is listed until it is logged.
     pub(crate) fn log(&self, kind: &str, text: &str) -> Logged {
+        let mut logged = self.entry(kind, text);
+        if logged.runs() {
+            logged.list_in(&self.0.listed);
+        }
+        logged
+    }
+
+    pub(super) fn entry(&self, kind: &str, text: &str) -> Logged {
         // The audit log has to tell whether the changes before took effect.
         let ends_changes = matches!(kind, "COMMIT" | "ROLLBACK") && self.0.has_changes.load(Ordering::Relaxed);
         let logged = Logged::begin(&self.gateway().control, &self.bearer(), self.0.protocol, kind, text);
-        if matches!(kind, "UPLOAD" | "CHANGES") {
+        if is_for_table(kind) {
             logged.objects.add(&format!("{text:.520}"));
         }
         logged.counted_in(&self.0.failures).in_session(self.0.id, ends_changes)

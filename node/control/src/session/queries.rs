@@ -1,25 +1,41 @@
-//! Lists and cancels queries: those that a token may see, or that of the session with a cancel key.
+//! Lists and ends statements and sessions: those that a token may see, or that with a cancel key.
 
+use std::sync::Weak;
 use std::time::Duration;
 
-use raftduck_query::{Options, Params, Statement, StatementOutcome, StatementRequest};
-use raftduck_request::answer::Answer;
-use uuid::Uuid;
-
+use futures::StreamExt;
 use futures::future::join_all;
 use raftduck_cluster::control::Control;
-use raftduck_cluster::running::CancelKey;
-use raftduck_request::caller::Caller;
+use raftduck_cluster::running::{self, CancelKey, Selection, SessionStatus, Signal, Survey};
+use raftduck_query::{Options, Params, Statement, StatementOutcome, StatementRequest};
+use raftduck_request::answer::Answer;
+use raftduck_request::caller::{Caller, Role};
 use raftduck_request::problem::{Code, Problem};
-use raftduck_wire::http::{CancelAnswer, QueryInfo};
+use raftduck_wire::http::{CancelAnswer, QueriesAnswer};
 use raftduck_wire::proto::store::CancelQuery;
 use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 
-use super::Session;
+use super::{Inner, Session};
 use crate::gateway::Gateway;
 
 /// How long a store may take to forward a cancellation.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Tells the list of sessions about this one, without keeping it open.
+pub(super) fn status_of(session: Weak<Inner>) -> impl Fn() -> SessionStatus + Send + Sync + 'static {
+    move || {
+        let Some(session) = session.upgrade() else { return SessionStatus::default() };
+        let state = session.state.lock();
+        let (settings, open) = (state.settings(), state.transaction.as_ref().filter(|open| open.is_explicit));
+        let application = settings.get("application_name").filter(|name| !name.is_empty());
+        SessionStatus {
+            application: application.map(|name| format!("{name:.200}")),
+            transaction_began: open.map(|open| open.began),
+            has_failed: state.has_failed(),
+        }
+    }
+}
 
 impl Session {
     /// The request for a query that the gateway runs for the session.
@@ -34,20 +50,70 @@ impl Session {
 
     /// Runs such a query. It is listed and can be cancelled like any.
     pub(crate) async fn query_unlogged(&self, asked: &StatementRequest) -> Result<Answer, Problem> {
-        let (id, call) = (Uuid::now_v7().to_string().into(), asked.call());
-        let running = &self.gateway().control.running;
-        match self
-            .query(asked, running.begin(id, call.caller, &asked.sql, call.meter.clone(), call.cancelled.clone()))
-            .await?
-        {
-            StatementOutcome::Answer(answer) => Ok(answer),
-            _ => Err(Problem::new(Code::Internal, "a query has no result")),
-        }
+        let listing = self.0.listed.begin(None, &asked.sql, asked.call.meter.clone());
+        let query = self.gateway().control.running.query(listing.statement.clone());
+        let StatementOutcome::Answer(answer) = self.query(asked, query).await? else {
+            return Err(Problem::new(Code::Internal, "a query has no result"));
+        };
+        let pieces = answer.pieces.inspect(move |_| {
+            let _held = &listing;
+        });
+        Ok(Answer { pieces: pieces.boxed(), ..answer })
     }
 
-    /// The queries that run on this gateway.
-    pub fn queries(&self) -> Vec<QueryInfo> {
-        self.gateway().control.running.list(self.bearer().sees_only())
+    /// The gateway outside of any transaction. The transactions and waits of this handle are listed as the session's.
+    pub(super) fn listed_control(&self) -> Control {
+        self.gateway().control.for_session(&self.0.listed)
+    }
+
+    /// The session's number in `raftduck.sessions`.
+    pub fn pid(&self) -> i32 {
+        self.0.listed.pid
+    }
+
+    /// A key with the session's pid, by which PostgreSQL's clients cancel its statements.
+    pub fn cancel_key(&self) -> CancelKey {
+        self.gateway().control.running.cancel_keys.register(self.pid())
+    }
+
+    /// Cancelled when the session is terminated. It then refuses everything, and a server closes its connection.
+    pub fn terminated(&self) -> CancellationToken {
+        self.0.listed.terminated.clone()
+    }
+
+    pub(super) fn check_not_terminated(&self) -> Result<(), Problem> {
+        if self.0.listed.terminated.is_cancelled() {
+            let problem = Problem::new(Code::Cancelled, "the session was terminated");
+            return Err(problem.hint("connect again").with_sqlstate("57P01"));
+        }
+        Ok(())
+    }
+
+    /// Cancels the statement of a session on any gateway. Returns whether there is such a session.
+    pub async fn cancel_session(&self, pid: i32) -> Result<bool, Problem> {
+        self.signal(pid, Signal::Cancel).await
+    }
+
+    /// Ends a session on any gateway, and rolls its transaction back. Returns whether there was such a session.
+    pub async fn terminate_session(&self, pid: i32) -> Result<bool, Problem> {
+        let outcome = self.signal(pid, Signal::Terminate).await;
+        if !matches!(outcome, Ok(false)) {
+            self.audit("TERMINATE SESSION", "", format!("-- pid {pid}"), outcome.as_ref().err()).await;
+        }
+        outcome
+    }
+
+    async fn signal(&self, pid: i32, signal: Signal) -> Result<bool, Problem> {
+        self.confirm_rights().await?;
+        self.require(Role::Read)?;
+        running::signal(&self.gateway().control, &self.bearer(), pid, signal).await
+    }
+
+    /// The statements that run on all gateways.
+    pub async fn queries(&self) -> QueriesAnswer {
+        let (control, selection) = (&self.gateway().control, Selection::of(&self.bearer()));
+        let survey = Survey::of_gateways(control, selection).await;
+        QueriesAnswer { gateway: control.name.clone(), queries: survey.queries(), notes: survey.gaps }
     }
 
     /// Cancels the queries with this id, on whichever gateway they run.
@@ -70,11 +136,6 @@ impl Session {
 }
 
 impl Gateway {
-    /// A key for a new session.
-    pub fn cancel_key(&self) -> CancelKey {
-        self.control.running.cancel_keys.register()
-    }
-
     /// Cancels the statement of the session with this key, on whichever gateway it runs.
     pub async fn cancel_by_key(&self, pid: i32, secret: i32) {
         if let Some((request, turn)) = self.control.running.cancel_keys.cancel(pid, secret, Instant::now()) {

@@ -1,18 +1,19 @@
-//! `GET /v1/queries` and `DELETE /v1/queries/{id}`.
+//! `GET /v1/queries`, `DELETE /v1/queries/{id}` and `DELETE /v1/sessions/{pid}`.
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use raftduck_control::Code;
 use raftduck_control::caller::Role;
-use raftduck_wire::http::{CancelAnswer, QueriesAnswer};
+use raftduck_control::{Code, Problem};
+use raftduck_wire::http::{CancelAnswer, QueriesAnswer, TerminateAnswer};
 
 use super::openapi::Operation;
 use super::uri::Names;
-use super::{Answered, App, json, session};
+use super::{Answered, json, session};
 
-pub(super) async fn all(State(app): State<App>, request: Request) -> Answered {
-    Ok(json(&QueriesAnswer { gateway: app.control.name.clone(), queries: session(&request)?.queries() }))
+pub(super) async fn all(request: Request) -> Answered {
+    let session = session(&request)?;
+    Ok(json(&session.queries().await))
 }
 
 pub(super) async fn cancel(Names(id): Names<String>, request: Request) -> Answered {
@@ -21,8 +22,17 @@ pub(super) async fn cancel(Names(id): Names<String>, request: Request) -> Answer
     Ok((if answer.cancelled > 0 { StatusCode::OK } else { StatusCode::ACCEPTED }, json(&answer)).into_response())
 }
 
+pub(super) async fn terminate(Names(pid): Names<i32>, request: Request) -> Answered {
+    let session = session(&request)?;
+    if !session.terminate_session(pid).await? {
+        let missing = Problem::new(Code::NotFound, format!("there is no session {pid}"));
+        return Err(missing.hint("raftduck.sessions lists those that this token may end").into());
+    }
+    Ok(json(&TerminateAnswer { pid }))
+}
+
 pub(super) fn about_all() -> Operation {
-    Operation::of(Role::Read, "Lists the queries that run on this gateway: the token's own, or all for an admin")
+    Operation::of(Role::Read, "Lists the statements that run on all gateways: the token's own, or all for an admin")
         .answers::<QueriesAnswer>("The oldest first")
 }
 
@@ -32,4 +42,11 @@ pub(super) fn about_cancel() -> Operation {
         .answers::<CancelAnswer>("They ran on this gateway, and were cancelled")
         .answers_with::<CancelAnswer>(202, "None runs on this gateway; the other gateways were told to cancel theirs")
         .fails(&[Code::NoSuchQuery])
+}
+
+pub(super) fn about_terminate() -> Operation {
+    Operation::of(Role::Read, "Terminates a session on any gateway: one of the token, or any for an admin")
+        .name("pid", "1804289383", "The session's number, as in `raftduck.sessions`")
+        .answers::<TerminateAnswer>("Its statement is cancelled, and its transaction is rolled back")
+        .fails(&[Code::NotFound])
 }

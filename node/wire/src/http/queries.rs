@@ -31,8 +31,8 @@ pub struct Statistics {
     pub run_ms: f64,
 }
 
-/// One running query.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+/// One running statement or upload.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct QueryInfo {
     /// The `X-Request-Id` of its request.
     pub id: String,
@@ -46,15 +46,44 @@ pub struct QueryInfo {
     pub state: String,
     /// The query's cost so far.
     pub statistics: Statistics,
+    /// The number of its session.
+    pub pid: Option<i32>,
+    /// The gateway that runs it.
+    pub gateway: Option<String>,
+    /// The name of its user or token.
+    pub user_name: Option<String>,
+    /// The IP address from which its connection comes.
+    pub client_address: Option<String>,
+    /// Its session's `application_name`, or else the client's `User-Agent`.
+    pub application: Option<String>,
+    /// What it waits for: `lock`, `row`, `slot` or `memory`.
+    pub wait: Option<String>,
+    /// The sessions whose locks it waits for.
+    #[serde(default)]
+    pub blocked_by: Vec<i32>,
+    /// Its memory on all workers, in bytes, while some run it.
+    pub memory_bytes: Option<u64>,
+    /// How far its slowest part on a worker is, from 0 to 1, if that is known.
+    pub progress: Option<f64>,
 }
 
 /// The response to `GET /v1/queries`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct QueriesAnswer {
-    /// The gateway that runs these queries. Other gateways run others.
+    /// The gateway that has answered.
     pub gateway: String,
-    /// The queries, the oldest first.
+    /// The queries of all gateways, the oldest first.
     pub queries: Vec<QueryInfo>,
+    /// Says which gateways are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+}
+
+/// The response to `DELETE /v1/sessions/{pid}`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TerminateAnswer {
+    /// The number of the session that was terminated.
+    pub pid: i32,
 }
 
 /// The response to `DELETE /v1/queries/{id}`.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::StreamExt;
-use futures::future::ready;
 use futures::stream;
 use raftduck_engine::TableSize;
 use raftduck_model::{StoreId, TableId};
@@ -13,41 +12,38 @@ use raftduck_wire::proto::peer::Frame;
 use raftduck_wire::proto::peer::peer_server::Peer;
 use raftduck_wire::proto::store::store_server;
 use raftduck_wire::proto::store::{
-    AppendQueryLogResponse, AppendRequest, AppendResponse, AppliedRequest, AppliedResponse, BackupRequest,
-    BackupResponse, CancelQuery, DeliverRequest, DeliverResponse, ExchangeRequest, FiguresRequest, FiguresResponse,
-    HearCancelsRequest, IdentifyRequest, IdentifyResponse, InviteRequest, InviteResponse, JoinRequest, JoinResponse,
-    KeysChanged, KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame,
+    ActivityRequest, ActivityResponse, AnswerQuestionResponse, AppendQueryLogResponse, AppendRequest, AppendResponse,
+    AppliedRequest, AppliedResponse, BackupRequest, BackupResponse, CancelQuery, DeliverRequest, DeliverResponse,
+    ExchangeRequest, FiguresRequest, FiguresResponse, GatewayAnswer, GatewayName, GatewayQuestion, HearCancelsRequest,
+    IdentifyRequest, IdentifyResponse, InviteRequest, InviteResponse, JoinRequest, JoinResponse, KeysChanged,
+    KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame,
     QueryLogBatch, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest,
     ReadIndexResponse, ReadQueryLogRequest, TableSizeRequest, TableSizeResponse, TellCancelResponse,
     TransferLeaderRequest, TransferLeaderResponse, VacuumRequest, VacuumResponse, WatchKeysRequest, WatchRequest,
     WatchUpdate,
 };
-use tokio::sync::broadcast;
-use tokio_stream::wrappers::BroadcastStream;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::exchange;
 use crate::join::Worker;
+use crate::server::activity::running_queries;
 use crate::server::backup;
 use crate::server::figures::figures;
 use crate::server::query_log::QueryLog;
+use crate::server::relay::Relay;
 use crate::store::Store;
-
-/// How many cancellations are buffered for a gateway that has not read them yet.
-const CANCEL_BUFFER: usize = 64;
 
 #[derive(Clone)]
 pub(crate) struct StoreService {
     worker: Arc<Worker>,
-    /// Cancellations, from the gateway that got the request to the gateway that runs the query.
-    cancels: broadcast::Sender<CancelQuery>,
+    relay: Arc<Relay>,
     query_log: Arc<QueryLog>,
 }
 
 impl StoreService {
     pub(crate) fn new(worker: Arc<Worker>) -> Self {
-        Self { worker, cancels: broadcast::Sender::new(CANCEL_BUFFER), query_log: Arc::default() }
+        Self { worker, relay: Arc::new(Relay::new()), query_log: Arc::default() }
     }
 
     fn store(&self) -> Result<&Arc<Store>, Status> {
@@ -151,16 +147,43 @@ impl store_server::Store for StoreService {
         &self,
         request: Request<HearCancelsRequest>,
     ) -> Result<Response<BoxStream<CancelQuery>>, Status> {
-        let cancels = BroadcastStream::new(self.cancels.subscribe());
-        // A gateway that is too slow misses some cancellations, and goes on with the next ones.
-        let cancels = cancels.filter_map(|cancel| ready(cancel.ok().map(Ok)));
+        let cancels = self.relay.hear_cancels(request.get_ref().takes_questions).map(Ok);
         let cancels = cancels.take_until(self.member()?.stop.clone().cancelled_owned());
         Ok(Response::new(cancels.take_until(self.until_refused(&request)).boxed()))
     }
 
     async fn tell_cancel(&self, request: Request<CancelQuery>) -> Result<Response<TellCancelResponse>, Status> {
-        let gateways = self.cancels.send(request.into_inner()).unwrap_or_default();
+        let gateways = self.relay.tell_cancel(request.into_inner());
         Ok(Response::new(TellCancelResponse { gateways: gateways as u32 }))
+    }
+
+    async fn activity(&self, _: Request<ActivityRequest>) -> Result<Response<ActivityResponse>, Status> {
+        Ok(Response::new(ActivityResponse {
+            queries: running_queries(&self.store()?.engine),
+            gateways: self.relay.gateways(),
+            has_older_gateways: self.relay.has_older_gateways(),
+        }))
+    }
+
+    async fn hear_questions(
+        &self,
+        request: Request<GatewayName>,
+    ) -> Result<Response<BoxStream<GatewayQuestion>>, Status> {
+        let (stopped, until_refused) = (self.member()?.stop.clone().cancelled_owned(), self.until_refused(&request));
+        let questions = self.relay.hear_questions(request.into_inner()).map(Ok);
+        Ok(Response::new(questions.take_until(stopped).take_until(until_refused).boxed()))
+    }
+
+    async fn ask_gateway(&self, request: Request<GatewayQuestion>) -> Result<Response<GatewayAnswer>, Status> {
+        self.relay.ask(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn answer_question(
+        &self,
+        request: Request<GatewayAnswer>,
+    ) -> Result<Response<AnswerQuestionResponse>, Status> {
+        self.relay.answer(request.into_inner());
+        Ok(Response::new(AnswerQuestionResponse {}))
     }
 
     async fn append_query_log(

@@ -1,5 +1,6 @@
 //! Shortens a long statement for the log, so that no padding can hide what it does.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 
 use raftduck_model::limits::STATEMENT_BYTES;
@@ -14,11 +15,15 @@ const TOKEN_BYTES: usize = 520;
 /// After one of these words, a string may name a table or a file.
 const BEFORE_NAMES: [&str; 9] = ["FROM", "USING", "TO", "TABLE", "SUMMARIZE", "DESCRIBE", "SHOW", "PIVOT", "UNPIVOT"];
 
+/// The statement without its passwords.
+pub(super) fn redacted(sql: &str) -> Cow<'_, str> {
+    // A longer statement does not run.
+    raftduck_sql::redacted(sql.get(..sql.floor_char_boundary(STATEMENT_BYTES)).unwrap_or_default())
+}
+
 /// A long statement loses its comments, its repeated white space and the ends of long constants. If it is still long,
 /// its beginning is followed by `…` and by each further word and name, once.
-pub(crate) fn condensed(sql: &str) -> String {
-    // A longer statement does not run.
-    let sql = &*raftduck_sql::redacted(sql.get(..sql.floor_char_boundary(STATEMENT_BYTES)).unwrap_or_default());
+pub(super) fn condensed(sql: &str) -> String {
     if sql.len() <= VERBATIM_BYTES {
         return sql.to_owned();
     }

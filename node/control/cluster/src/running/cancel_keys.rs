@@ -47,10 +47,10 @@ fn packed(pid: i32, secret: i32) -> u64 {
 }
 
 impl CancelKeys {
-    pub fn register(self: &Arc<Self>) -> CancelKey {
+    pub fn register(self: &Arc<Self>, pid: i32) -> CancelKey {
         let requests = watch::Sender::new(false);
         loop {
-            let (pid, secret) = (rand::random_range(1..i32::MAX), rand::random());
+            let secret = rand::random();
             if let Entry::Vacant(entry) = self.sessions.lock().entry(packed(pid, secret)) {
                 entry.insert(Target { requests: requests.clone(), seen: VecDeque::new() });
                 return CancelKey { pid, secret, requests, keys: self.clone() };
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn a_forwarded_request_needs_the_secret_and_acts_once() {
         let (owner, other) = (Arc::new(CancelKeys::default()), CancelKeys::default());
-        let key = owner.register();
+        let key = owner.register(7);
         let forwarded = |secret: i32| other.cancel(key.pid, secret, Instant::now()).unwrap().0;
         owner.receive(&forwarded(!key.secret));
         assert!(!key.is_requested());
@@ -135,7 +135,7 @@ mod tests {
         let (keys, now) = (Arc::new(CancelKeys::default()), Instant::now());
         let turns: Vec<_> = (0..10_000).filter_map(|secret| Some(keys.cancel(0, secret, now)?.1 - now)).collect();
         assert_eq!(turns, Vec::from_iter((0..400).map(|turn| Duration::from_millis(5 * turn))));
-        let key = keys.register();
+        let key = keys.register(7);
         assert!(keys.cancel(key.pid, key.secret, now).is_none() && key.is_requested());
         assert!(keys.cancel(0, 0, now + MAX_FORWARD_DELAY).is_some());
     }

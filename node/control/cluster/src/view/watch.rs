@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 use tracing::{debug, warn};
 
 use super::{ClusterView, Merge, StateLost, Stores, rollback};
-use crate::running::RunningQueries;
+use crate::running::{Running, answer_questions};
 
 /// Reports that wait to be merged. When this buffer is full, the stores' streams are not read.
 const WAITING_UPDATES: usize = 64;
@@ -44,7 +44,7 @@ pub type ViewTask = tokio::task::JoinHandle<Result<(), StateLost>>;
 pub(crate) fn watch(
     seeds: Vec<String>,
     stores: Arc<Stores>,
-    running: Arc<RunningQueries>,
+    running: Arc<Running>,
     stop: CancellationToken,
 ) -> (watch::Receiver<Arc<ClusterView>>, ViewTask) {
     let (publish, view) = watch::channel(Arc::default());
@@ -58,7 +58,7 @@ pub(crate) fn watch(
 async fn merge(
     seeds: Vec<String>,
     stores: Arc<Stores>,
-    running: Arc<RunningQueries>,
+    running: Arc<Running>,
     publish: watch::Sender<Arc<ClusterView>>,
 ) -> Result<(), StateLost> {
     let (events, mut queue) = mpsc::channel(WAITING_UPDATES);
@@ -169,7 +169,7 @@ fn take_disconnected(
 }
 
 /// Reads one address's stream, and reconnects when it ends. Returns when the receiver is dropped.
-async fn follow(address: String, stores: Arc<Stores>, running: Arc<RunningQueries>, events: mpsc::Sender<Event>) {
+async fn follow(address: String, stores: Arc<Stores>, running: Arc<Running>, events: mpsc::Sender<Event>) {
     let waits = ExponentialBuilder::new()
         .with_min_delay(Duration::from_millis(50))
         .with_max_delay(LONGEST_WAIT)
@@ -183,6 +183,8 @@ async fn follow(address: String, stores: Arc<Stores>, running: Arc<RunningQuerie
             match client.watch(WatchRequest { indexes: true }).await {
                 Ok(stream) => {
                     told = LoggedWarnings::default();
+                    let questions = answer_questions(client.clone(), running.clone());
+                    let _questions = AbortOnDropHandle::new(tokio::spawn(questions));
                     let _cancels = AbortOnDropHandle::new(tokio::spawn(hear_cancels(client, running.clone())));
                     let mut stream = stream.into_inner();
                     while let Ok(Some(update)) = stream.message().await {
@@ -236,8 +238,8 @@ impl LoggedWarnings {
 
 /// Cancels queries on this gateway that another gateway was asked to cancel. Stores of earlier releases do not forward
 /// such requests.
-async fn hear_cancels(mut store: rpc::Store, running: Arc<RunningQueries>) {
-    let Ok(cancels) = store.hear_cancels(HearCancelsRequest {}).await else { return };
+async fn hear_cancels(mut store: rpc::Store, running: Arc<Running>) {
+    let Ok(cancels) = store.hear_cancels(HearCancelsRequest { takes_questions: true }).await else { return };
     let mut cancels = cancels.into_inner();
     while let Ok(Some(query)) = cancels.message().await {
         running.cancel_keys.receive(&query);

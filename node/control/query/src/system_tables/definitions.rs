@@ -15,13 +15,21 @@ pub(crate) enum Source {
     Schedules,
     Stores,
     Partitions,
-    Queries,
+    Activity(ActivityListing),
     QueryLog,
     Transactions,
     Sources,
     MaterializedViews,
     Catalog(Listing),
     Access(AccessListing),
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum ActivityListing {
+    Queries,
+    Sessions,
+    Locks,
+    Statements,
 }
 
 #[derive(Clone, Copy)]
@@ -83,7 +91,12 @@ const TABLES: &[SystemTable] = &[
         "id, address, connected BOOLEAN, leads INTEGER, groups INTEGER, draining BOOLEAN, level INTEGER",
     ),
     own("partitions", Source::Partitions, "id INTEGER, term BIGINT, leader, replicas VARCHAR[]"),
-    own("queries", Source::Queries, "gateway, id, sql, began TIMESTAMP, elapsed_ms DOUBLE, state"),
+    own(
+        "queries",
+        Source::Activity(ActivityListing::Queries),
+        "gateway, id, sql, began TIMESTAMP, elapsed_ms DOUBLE, state, pid INTEGER, user_name, client_address, \
+         application, wait, blocked_by INTEGER[], memory_bytes UBIGINT, progress DOUBLE",
+    ),
     own(
         "query_log",
         Source::QueryLog,
@@ -214,6 +227,25 @@ const TABLES: &[SystemTable] = &[
         "table_name, name, is_enabled BOOLEAN, is_restrictive BOOLEAN, commands, roles VARCHAR[], condition, with_check",
     ),
     own("tokens", Source::Access(AccessListing::Tokens), "user_name, name, created_at TIMESTAMP, expires_at TIMESTAMP"),
+    own(
+        "sessions",
+        Source::Activity(ActivityListing::Sessions),
+        "pid INTEGER, gateway, protocol, user_name, client_address, client_port INTEGER, application, state, \
+         began_at TIMESTAMP, transaction_began_at TIMESTAMP, state_changed_at TIMESTAMP, statement_began_at TIMESTAMP, \
+         query_id, sql, wait, blocked_by INTEGER[]",
+    ),
+    own(
+        "locks",
+        Source::Activity(ActivityListing::Locks),
+        "pid INTEGER, gateway, user_name, kind, table_id BIGINT, schema_name, table_name, mode, granted BOOLEAN, \
+         waiting_since TIMESTAMP, blocked_by INTEGER[]",
+    ),
+    own(
+        "statements",
+        Source::Activity(ActivityListing::Statements),
+        "user_name, shape_id BIGINT, sql, calls BIGINT, errors BIGINT, total_ms DOUBLE, min_ms DOUBLE, max_ms DOUBLE, \
+         mean_ms DOUBLE, stddev_ms DOUBLE, rows BIGINT, rows_read BIGINT, last_at TIMESTAMP",
+    ),
 ];
 
 pub(super) fn by_id(id: TableId) -> Option<&'static SystemTable> {

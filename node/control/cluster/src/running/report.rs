@@ -1,0 +1,166 @@
+//! What gateways ask each other, and their answers. Both are JSON, which a gateway of another release may read.
+
+use jiff::Timestamp;
+use raftduck_model::TableId;
+use raftduck_model::ledger::TxnId;
+use raftduck_request::caller::{Bearer, Caller};
+use raftduck_wire::http::QueryInfo;
+use serde::{Deserialize, Serialize};
+
+use super::Running;
+use super::gateways::Route;
+
+// The states of a session, by PostgreSQL's names.
+pub(super) const ACTIVE: &str = "active";
+pub(super) const IDLE: &str = "idle";
+pub(super) const IN_TRANSACTION: &str = "idle in transaction";
+pub(super) const IN_FAILED_TRANSACTION: &str = "idle in transaction (aborted)";
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Question {
+    /// The answer is a [`Report`].
+    Sessions(Selection),
+    /// The answer is a list of [`super::Total`]s.
+    Totals(Selection),
+    /// The answer is whether there is a session with this pid.
+    Signal(i32, Signal),
+}
+
+/// Whose sessions or totals are wanted.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Selection {
+    All,
+    /// By [`Caller::number`].
+    Caller(Option<u64>),
+    Pid(i32),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Signal {
+    /// Ends the session's statement.
+    Cancel,
+    /// Ends the session, and rolls its transaction back.
+    Terminate,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Report {
+    pub sessions: Vec<SessionInfo>,
+    /// The transactions of all sessions, also of those that were not asked for, with their pids.
+    pub owners: Vec<(TxnId, i32)>,
+}
+
+/// A row of `raftduck.sessions`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SessionInfo {
+    pub(super) pid: i32,
+    pub(super) gateway: String,
+    pub(super) protocol: Option<String>,
+    pub(super) user_name: Option<String>,
+    pub(super) client_address: Option<String>,
+    pub(super) client_port: Option<u16>,
+    pub(super) application: Option<String>,
+    pub(super) state: Option<String>,
+    pub(super) began_at: Option<String>,
+    pub(super) transaction_began_at: Option<String>,
+    pub(super) state_changed_at: Option<String>,
+    pub(super) statement_began_at: Option<String>,
+    pub(super) query_id: Option<String>,
+    pub(super) sql: Option<String>,
+    pub(super) wait: Option<String>,
+    pub(super) blocked_by: Vec<i32>,
+    // The others are no columns.
+    pub(super) caller: Option<u64>,
+    /// Those that are open.
+    pub(super) transactions: Vec<TxnId>,
+    pub(super) waits: Vec<LockWait>,
+    /// The oldest first, each with the number that the stores know it by.
+    pub(super) queries: Vec<(u64, QueryInfo)>,
+    /// None for a transaction that no gateway has reported.
+    #[serde(skip)]
+    pub(super) route: Option<Route>,
+}
+
+/// A wait for another transaction.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct LockWait {
+    pub wanted: Wanted,
+    pub since: String,
+    /// It has the lock, or is ahead in the queue for it.
+    pub holder: TxnId,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Wanted {
+    /// Rows or unique values, of this table if it is known.
+    Rows(Option<TableId>),
+    /// To write to a table.
+    TableToWrite(TableId),
+    /// To keep all other writers out of a table.
+    WholeTable(TableId),
+    /// An advisory lock, or a name in the catalog.
+    Other,
+}
+
+impl LockWait {
+    pub(crate) fn new(wanted: Wanted, since: Timestamp, holder: TxnId) -> Self {
+        Self { wanted, since: moment(since), holder }
+    }
+}
+
+/// With all digits, so that these texts are in the order of their times.
+pub(super) fn moment(time: Timestamp) -> String {
+    format!("{time:.6}")
+}
+
+impl Selection {
+    /// What a bearer may see and end.
+    pub fn of(bearer: &Bearer) -> Self {
+        // Others read what the gateway stores for a materialized view, or for a job without an author.
+        let is_for_others = matches!(bearer.caller, Caller::Jobs | Caller::Views);
+        if is_for_others || bearer.sees_only().is_some() { Self::Caller(bearer.caller.number()) } else { Self::All }
+    }
+
+    pub(super) fn includes(self, caller: Option<u64>, pid: Option<i32>) -> bool {
+        match self {
+            Self::All => true,
+            Self::Caller(wanted) => wanted == caller,
+            Self::Pid(wanted) => Some(wanted) == pid,
+        }
+    }
+}
+
+impl Running {
+    pub(super) fn answer(&self, question: Question) -> serde_json::Result<Vec<u8>> {
+        match question {
+            Question::Sessions(selection) => serde_json::to_vec(&self.report(selection)),
+            Question::Totals(selection) => serde_json::to_vec(&self.totals.list(selection)),
+            Question::Signal(pid, signal) => {
+                let session = self.session(pid);
+                match (&session, signal) {
+                    (Some(session), Signal::Cancel) => session.cancel(),
+                    (Some(session), Signal::Terminate) => session.terminate(),
+                    (None, _) => {}
+                }
+                serde_json::to_vec(&session.is_some())
+            }
+        }
+    }
+
+    pub(super) fn report(&self, selection: Selection) -> Report {
+        let mut report = Report::default();
+        for session in self.sessions() {
+            report.owners.extend(session.transactions().into_iter().map(|txn| (txn, session.pid)));
+            if selection.includes(session.caller.number(), Some(session.pid)) {
+                report.sessions.extend(session.info());
+            }
+        }
+        report
+    }
+}

@@ -1,0 +1,18 @@
+//! Tells gateways how their statements do on this store.
+
+use raftduck_engine::{QueryStatus, QueryWait, Store};
+use raftduck_wire::proto::store::QueryActivity;
+use raftduck_wire::proto::store::query_activity::Wait;
+
+pub(super) fn running_queries(engine: &Store) -> Vec<QueryActivity> {
+    let activity = |status: QueryStatus| {
+        let wait = match status.wait {
+            None => Wait::Nothing,
+            Some(QueryWait::Slot) => Wait::Slot,
+            Some(QueryWait::Memory) => Wait::Memory,
+        };
+        let QueryStatus { statement, progress, memory_bytes, .. } = status;
+        QueryActivity { statement, wait: wait.into(), progress, memory_bytes }
+    };
+    engine.queries().into_iter().map(activity).collect()
+}
