@@ -75,7 +75,7 @@ async fn a_transaction_of_the_http_api_is_terminated_like_a_session() -> Result<
 async fn a_user_sees_and_ends_only_their_own() -> Result<()> {
     let (cluster, admin, _) = start(1).await?;
     admin.batch_execute("CREATE USER ann PASSWORD 'a-long-phrase'").await?;
-    let sql = "SELECT count(*), count(*) FILTER (contains(sql, 'a-long-' || 'phrase')) FROM \
+    let sql = "SELECT count(*), count(*) FILTER (WHERE contains(sql, 'a-long-' || 'phrase')) FROM \
                (SELECT sql FROM raftduck.sessions UNION ALL SELECT sql FROM raftduck.statements) WHERE sql LIKE 'CREATE USER%'";
     assert_eq!(outcome(&connect(&cluster).await?, sql).await, "2|0");
     let mut clients = Vec::new();
