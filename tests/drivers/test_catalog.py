@@ -38,6 +38,7 @@ PSQL = {
     r"\du": "admin",
     r"\dx": "installed extensions",
     r"\l": "raftduck|admin|UTF8",
+    r"\l+": "|pg_default|",
 }
 
 # A tool, its statements, and their rows.

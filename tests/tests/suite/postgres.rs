@@ -1,5 +1,6 @@
 //! PostgreSQL's protocol, through a driver and message by message.
 
+mod activity;
 mod cancel;
 mod ddl;
 mod idle;

@@ -19,7 +19,7 @@ use raftduck_postgres_codec::parser::Parser;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
-use crate::error::{Error, Result, c_string, from_core, sqlstate};
+use crate::error::{Error, Result, c_string, from_core, sqlstate, terminated};
 use crate::memory::Memory;
 use crate::socket::Socket;
 
@@ -88,8 +88,10 @@ impl Connection {
     pub(crate) async fn run(mut self, gateway: &Gateway, stop: &CancellationToken) {
         let _counted = gateway.control.metrics.postgres_connection();
         let removed = gateway.until_removed((*self.backend.session.bearer()).clone());
+        let termination = self.backend.session.terminated();
         let error = tokio::select! {
             biased;
+            () = termination.cancelled() => Some(terminated()),
             () = removed => {
                 Some(Error::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, "the user or token was removed or changed"))
             }
@@ -99,7 +101,12 @@ impl Connection {
             gateway.control.metrics.postgres_error(error.sqlstate);
         }
         self.backend.session.cancel();
-        self.client.socket.close(error).await;
+        self.into_socket().close(error).await;
+    }
+
+    /// Ends the session, whose locks must not wait for a client that does not read.
+    fn into_socket(self) -> Socket {
+        self.client.socket
     }
 
     async fn serve(&mut self, stop: &CancellationToken) -> Result<()> {

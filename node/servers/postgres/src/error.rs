@@ -18,6 +18,10 @@ pub(crate) fn from_core(problem: Problem) -> Error {
     error
 }
 
+pub(crate) fn terminated() -> Error {
+    Error::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command").fatal()
+}
+
 /// An error with the nearest of the core's codes, for the query log.
 pub(crate) fn to_core(error: &Error) -> Problem {
     let code = match error.sqlstate {

@@ -14,7 +14,7 @@ use raftduck_sql::expression::object_name;
 use super::{Backend, Query};
 use crate::cursor::Cursor;
 use crate::dialect::Effect;
-use crate::error::{Error, Result, from_core, sqlstate};
+use crate::error::{Error, Result, from_core, sqlstate, terminated};
 
 const MOST_CALLS: usize = 10_000;
 
@@ -27,7 +27,7 @@ impl Backend {
             (calls, bytes) = (calls + rows.num_rows(), bytes + rows.get_array_memory_size());
             if calls > MOST_CALLS || room(bytes).is_err() {
                 return Err(Error::limit(format!(
-                    "a query that sets or locks something has at most {MOST_CALLS} short rows"
+                    "a query that sets, locks or ends something has at most {MOST_CALLS} short rows"
                 )));
             }
             all.push(rows);
@@ -40,6 +40,10 @@ impl Backend {
                 }
             }
             *rows = RecordBatch::try_from_iter(arrays.into_iter().map(|array| ("", array))).map_err(Error::internal)?;
+        }
+        // A session that has ended itself gets no result.
+        if self.session.terminated().is_cancelled() {
+            return Err(terminated());
         }
         Ok(Cursor::new(columns, stream::iter(all).map(Ok).boxed()))
     }
@@ -62,6 +66,7 @@ impl Backend {
     /// Returns the result as text.
     async fn call(&self, effect: Effect, arguments: &[&str]) -> Result<String> {
         let number = |text: &&str| text.parse::<i64>().map_err(Error::internal);
+        let pid = |text: &str| text.parse::<i32>().map_err(Error::internal);
         let lock = |is_shared| {
             Ok::<_, Error>(AdvisoryLock { key: arguments.iter().map(number).collect::<Result<_>>()?, is_shared })
         };
@@ -83,6 +88,10 @@ impl Backend {
             }
             (Effect::SetConfig, [name, value, is_local]) => {
                 return self.set_config(name, value, *is_local == "true").await.map(|()| (*value).to_owned());
+            }
+            (Effect::Cancel, [target]) => self.session.cancel_session(pid(target)?).await.map(|it| it.to_string()),
+            (Effect::Terminate, [target]) => {
+                self.session.terminate_session(pid(target)?).await.map(|it| it.to_string())
             }
             _ => return Err(Error::new(sqlstate::INTERNAL_ERROR, "a call has lost arguments")),
         };

@@ -158,6 +158,32 @@ CREATE MACRO quote_ident($name) AS if(
 CREATE MACRO pg_encoding_to_char($encoding) AS if($encoding = 6, 'UTF8', '');
 CREATE MACRO pg_client_encoding(), getdatabaseencoding() AS 'UTF8'::VARCHAR;
 
+-- Activity and sizes
+
+CREATE MACRO _pg_utc($time) AS make_timestamptz(epoch_us($time));
+CREATE MACRO _pg_role_oid($name) AS _pg_lookup(FROM _pg_roles, name, id)[$name];
+-- The same as `oid` in snapshot.rs.
+CREATE MACRO _pg_table_oid($id) AS ($id::BIGINT * 4 + 16384) & 4294967295;
+
+CREATE MACRO pg_blocking_pids($pid) RETURNS ints AS coalesce(
+    _pg_lookup(FROM raftduck.sessions WHERE len(blocked_by) > 0, pid, blocked_by)[$pid::INTEGER], []
+);
+
+CREATE MACRO _pg_size($table, $bytes) AS _pg_lookup(FROM _pg_sizes, id, $bytes)[_pg_regclass_oid($table)];
+CREATE MACRO pg_relation_size($table) RETURNS bigint AS _pg_size($table, table_bytes);
+CREATE MACRO pg_relation_size($table, $fork) RETURNS bigint AS pg_relation_size($table) * CASE
+    WHEN $fork = 'main' THEN 1 WHEN $fork IN ('fsm', 'init', 'vm') THEN 0 ELSE _pg_missing('fork', $fork)
+END;
+CREATE MACRO pg_table_size($table) RETURNS bigint AS _pg_size($table, table_bytes + history_bytes);
+CREATE MACRO pg_indexes_size($table) RETURNS bigint AS _pg_size($table, index_bytes);
+CREATE MACRO pg_total_relation_size($table) RETURNS bigint AS _pg_size($table, total_bytes);
+-- It is unknown if that of a table is.
+CREATE MACRO pg_database_size($database) RETURNS bigint AS if(
+    $database::VARCHAR IN (current_database(), '5'),
+    (SELECT if(count(total_bytes) = count(*), coalesce(sum(total_bytes), 0), NULL) FROM raftduck.table_sizes)::BIGINT,
+    _pg_missing('database', $database)
+);
+
 -- What Raftduck does not have, or what the catalog does not know
 
 CREATE MACRO pg_is_in_recovery(), pg_is_other_temp_schema($schema), pg_relation_is_publishable($table) AS false;
@@ -167,10 +193,6 @@ CREATE MACRO
     pg_get_triggerdef($trigger, $pretty), pg_get_function_sqlbody($function),
     pg_get_statisticsobjdef_columns($statistics)
 AS NULL::VARCHAR;
-CREATE MACRO
-    pg_database_size($database), pg_indexes_size($table), pg_relation_size($table), pg_table_size($table),
-    pg_total_relation_size($table)
-AS NULL::BIGINT;
 CREATE MACRO pg_partition_ancestors($table) AS unnest([]::UINTEGER[]);
 CREATE MACRO pg_partition_ancestors($table) AS TABLE unnest([]::UINTEGER[]);
 CREATE MACRO pg_options_to_table($options) AS TABLE (SELECT '' AS option_name, '' AS option_value WHERE false);

@@ -1,4 +1,4 @@
--- The rows that snapshot.rs makes, as tables. views.rs describes the syntax.
+-- The rows that snapshot.rs makes, as tables, and those of the core's system tables. views.rs describes the syntax.
 
 CREATE VIEW _pg_schemas (id oid, name text, owner oid, owner_name text, acl _text) FROM $schemas;
 
@@ -76,3 +76,20 @@ CREATE VIEW _pg_policies (
 ) FROM $policies;
 
 CREATE VIEW _pg_default_acls (id oid, owner oid, schema_id oid, kind text, acl _text) FROM $default_acls;
+
+-- Views and sequences take no space. That of a single index is unknown.
+CREATE VIEW _pg_sizes (
+    id oid = id, row_count int8 = row_count, table_bytes int8 = table_bytes, history_bytes int8 = history_bytes,
+    index_bytes int8 = index_bytes, total_bytes int8 = total_bytes
+) FROM (
+    SELECT _pg_table_oid(table_id) AS id, "rows" AS row_count, table_bytes, history_bytes, index_bytes, total_bytes
+    FROM raftduck.table_sizes
+    UNION ALL
+    SELECT id, NULL, 0, 0, 0, 0 FROM _pg_relations WHERE kind IN ('v', 'S')
+);
+
+-- A wait stays in the list if its writer is unknown.
+CREATE VIEW _pg_row_waits (pid int4 = pid, writer int4 = writer, waiting_since timestamp = waiting_since) FROM (
+    SELECT pid, unnest(if(len(blocked_by) > 0, blocked_by, [NULL])) AS writer, waiting_since
+    FROM raftduck.locks WHERE kind = 'row' AND NOT granted
+);

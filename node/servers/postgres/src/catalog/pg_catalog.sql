@@ -138,13 +138,11 @@ CREATE VIEW pg_indexes (
     indexdef text = definition
 ) FROM _pg_indexes;
 
--- The catalog has no statistics.
-CREATE VIEW pg_stat_user_tables (
-    relid oid = id, schemaname name = schema_name, relname name = name, n_live_tup int8 = NULL, n_dead_tup int8 = NULL
-) FROM _pg_relations WHERE kind = 'r';
-
 CREATE VIEW pg_statio_all_tables (relid oid = id, schemaname name = schema_name, relname name = name)
 FROM _pg_relations WHERE kind = 'r';
+
+CREATE VIEW pg_statio_user_tables (relid oid = relid, schemaname name = schemaname, relname name = relname)
+FROM pg_statio_all_tables;
 
 CREATE VIEW pg_matviews (
     schemaname name = schema_name, matviewname name = name, matviewowner name = owner_name, tablespace name,

@@ -43,6 +43,7 @@ enum Part {
     Object,
 }
 
+/// `_pg_table_oid` in `functions.sql` does the same for the ids in system tables.
 fn oid(id: u32, part: Part) -> u32 {
     id.wrapping_mul(4).wrapping_add(FIRST_USER_OID + part as u32)
 }

@@ -19,11 +19,12 @@ pub(crate) const INFORMATION_SCHEMA: &str = "information_schema";
 /// The schema of the views that only other definitions read.
 pub(crate) const INTERNAL: &str = "";
 
-const FILES: [(&str, &str); 5] = [
+const FILES: [(&str, &str); 6] = [
     (INTERNAL, include_str!("inputs.sql")),
     (PG_CATALOG, include_str!("pg_catalog.sql")),
     (PG_CATALOG, include_str!("access.sql")),
     (PG_CATALOG, include_str!("empty.sql")),
+    (PG_CATALOG, include_str!("activity.sql")),
     (INFORMATION_SCHEMA, include_str!("information_schema.sql")),
 ];
 
@@ -33,12 +34,15 @@ const TYPES: &[(Type, &str, &str)] = &[
     (Type::BYTEA, "BLOB", "NULL"),
     (Type::CHAR, "VARCHAR", "''"),
     (Type::FLOAT4, "REAL", "0"),
+    (Type::FLOAT8, "DOUBLE", "0"),
+    (Type::INET, "VARCHAR", "NULL"),
     (Type::INT2, "SMALLINT", "0"),
     (Type::INT2_ARRAY, "SMALLINT[]", "NULL"),
     (Type::INT2_VECTOR, "SMALLINT[]", "NULL"),
     (Type::INT4, "INTEGER", "0"),
     (Type::INT8, "BIGINT", "0"),
     (Type::NAME, "VARCHAR", "NULL"),
+    (Type::NUMERIC, "DECIMAL(38, 0)", "0"),
     (Type::OID, "UINTEGER", "0"),
     (Type::OID_ARRAY, "UINTEGER[]", "NULL"),
     (Type::OID_VECTOR, "UINTEGER[]", "NULL"),
@@ -46,6 +50,7 @@ const TYPES: &[(Type, &str, &str)] = &[
     (Type::TEXT, "VARCHAR", "NULL"),
     (Type::TEXT_ARRAY, "VARCHAR[]", "NULL"),
     (Type::TIMESTAMP, "TIMESTAMP", "NULL"),
+    (Type::TIMESTAMPTZ, "TIMESTAMPTZ", "NULL"),
 ];
 
 /// PostgreSQL's own views have no fixed oids either.

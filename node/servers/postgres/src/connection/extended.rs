@@ -79,8 +79,11 @@ impl Connection {
         let name = describe.name.unwrap_or_default();
         let has_rows = if is_portal(describe.target_type)? {
             let mut portal = self.portals.take(&name)?;
-            let has_rows =
-                self.describe_portal(&mut portal).await.map_err(|error| error.located_in(&portal.prepared.sql))?;
+            let has_rows = if portal.would_signal() {
+                self.describe_without_start(&portal).await?
+            } else {
+                self.describe_portal(&mut portal).await.map_err(|error| error.located_in(&portal.prepared.sql))?
+            };
             self.portals.insert(&name, portal)?;
             has_rows
         } else {
@@ -100,6 +103,15 @@ impl Connection {
             columns.is_some()
         };
         if has_rows { Ok(()) } else { self.client.socket.send(NoData::new()) }
+    }
+
+    /// Like [`Self::describe_portal`], for a statement that must not run unless an Execute follows.
+    async fn describe_without_start(&mut self, portal: &Portal) -> Result<bool> {
+        let version = self.backend.session.catalog_version();
+        let (_, Some(columns)) = self.describe_statement(&portal.prepared).await? else { return Ok(false) };
+        self.client.describe_rows(&columns, portal.formats.as_deref().unwrap_or_default())?;
+        portal.prepared.remember_columns(&columns, version);
+        Ok(true)
     }
 
     pub(super) async fn on_execute(&mut self, execute: Execute) -> Result<()> {

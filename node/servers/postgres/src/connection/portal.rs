@@ -113,6 +113,12 @@ impl Portal {
             _memory: memory.reserve(bytes)?,
         })
     }
+
+    /// Whether starting it would cancel or terminate sessions.
+    pub(super) fn would_signal(&self) -> bool {
+        let (Command::Query(query, _), State::Bound(_)) = (&self.prepared.command, &self.state) else { return false };
+        query.translation.effects.iter().flatten().any(|effect| effect.is_signal())
+    }
 }
 
 /// A bounded set of statements or portals. The empty name is that of the unnamed one.

@@ -10,6 +10,8 @@ pub(crate) enum Effect {
     UnlockAll,
     SetSequence,
     SetConfig,
+    Cancel,
+    Terminate,
 }
 
 impl Effect {
@@ -25,8 +27,15 @@ impl Effect {
             ("pg_advisory_unlock_all", false) => Self::UnlockAll,
             ("setval", false) => Self::SetSequence,
             ("set_config", false) => Self::SetConfig,
+            ("pg_cancel_backend", false) => Self::Cancel,
+            ("pg_terminate_backend", false) => Self::Terminate,
             _ => return None,
         })
+    }
+
+    /// Whether it acts on another session.
+    pub(crate) fn is_signal(self) -> bool {
+        matches!(self, Self::Cancel | Self::Terminate)
     }
 
     /// The types of so many arguments, if it takes them.
@@ -37,13 +46,14 @@ impl Effect {
             (Self::UnlockAll, 0) => &[],
             (Self::SetSequence, 2 | 3) => &["VARCHAR", "BIGINT", "BOOLEAN"],
             (Self::SetConfig, 3) => &["VARCHAR", "VARCHAR", "BOOLEAN"],
+            (Self::Cancel | Self::Terminate, 1) => &["INTEGER"],
             _ => return None,
         })
     }
 
     pub(crate) fn result(self) -> Type {
         match self {
-            Self::Lock { waits: false, .. } | Self::Unlock { .. } => Type::BOOL,
+            Self::Lock { waits: false, .. } | Self::Unlock { .. } | Self::Cancel | Self::Terminate => Type::BOOL,
             Self::SetSequence => Type::INT8,
             Self::Lock { waits: true, .. } | Self::UnlockAll | Self::SetConfig => Type::TEXT,
         }

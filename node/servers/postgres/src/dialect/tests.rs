@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raftduck_model::catalog::{Catalog, SearchPath};
 use raftduck_postgres_codec::value::Style;
 
-use super::{Context, Literals, Translation, macros};
+use super::{Context, Effect, Literals, Translation, macros};
 use crate::catalog::snapshot::Snapshot;
 use crate::catalog::views::{INTERNAL, VIEWS};
 use crate::error::Error;
@@ -70,6 +70,35 @@ fn a_star_after_a_value_makes_columns_of_its_fields() {
         assert_eq!(sql(text), expected);
     }
     assert_eq!(sqlstate("SELECT (a::int[]).* FROM t"), Some("42809"));
+}
+
+#[test]
+fn sessions_are_signalled_only_for_the_rows_of_a_result() {
+    let text = "SELECT pid, pg_terminate_backend(pid), pg_catalog.pg_cancel_backend($1) AS c, * FROM pg_stat_activity \
+                WHERE pid IS DISTINCT FROM pg_backend_pid()";
+    let effects = translate(text, Literals::Probe).unwrap().effects;
+    assert_eq!(effects, [None, Some(Effect::Terminate), Some(Effect::Cancel)]);
+    for text in [
+        "SELECT 1 WHERE pg_terminate_backend(1)",
+        "SELECT count(pg_terminate_backend(pid)) FROM t",
+        "SELECT CASE WHEN a THEN pg_cancel_backend(1) END FROM t",
+        "SELECT * FROM (SELECT pg_terminate_backend(1)) t LIMIT 0",
+        "SELECT DISTINCT pg_terminate_backend(pid) FROM t",
+        "SELECT pg_terminate_backend(1) INTO t",
+        "EXPLAIN SELECT pg_terminate_backend(1)",
+        "CREATE VIEW v AS SELECT pg_terminate_backend(1)",
+    ] {
+        assert_eq!(sqlstate(text), Some("0A000"), "{text}");
+    }
+    assert_eq!(sqlstate("SELECT pg_terminate_backend(1, 1000)"), Some("42883"));
+}
+
+#[test]
+fn only_the_views_of_activity_read_system_tables() {
+    let public = VIEWS.iter().filter(|view| view.schema != INTERNAL);
+    let readers = public.filter(|view| sql(&format!("FROM {}.{}", view.schema, view.name)).contains("FROM raftduck."));
+    let names = Vec::from_iter(readers.map(|view| view.name.as_str()));
+    assert_eq!(names, ["pg_stat_activity", "pg_locks", "pg_stat_statements", "pg_stat_user_tables"]);
 }
 
 #[test]

@@ -7,8 +7,9 @@ use crate::error::{Error, Result};
 
 impl Rewriter<'_, '_> {
     pub(super) fn find_effects(&mut self, statement: &[Term<'_>]) {
-        const OTHER: &[&str] = &["distinct", "except", "insert", "intersect", "union"];
-        if !clause::is_query(statement) || statement.iter().any(|term| term.is(OTHER)) {
+        const OTHER: &[&str] = &["except", "intersect", "into", "union"];
+        let is_distinct = statement.windows(2).any(|pair| pair[0].is(&["select"]) && pair[1].is(&["distinct"]));
+        if !clause::is_query(statement) || is_distinct || statement.iter().any(|term| term.is(OTHER)) {
             return;
         }
         let items = clause::select_list(statement).into_iter().filter_map(|range| statement.get(range));
@@ -29,7 +30,8 @@ impl Rewriter<'_, '_> {
         let (name, arguments) = (call.name.last_part(), term::items(&call.arguments));
         let Some(effect) = Effect::named(name) else { return Ok(None) };
         if self.state.effect_calls.binary_search(&call.name.offset).is_err() {
-            let refusal = Error::unsupported(format!("{name} is supported only as a column of a SELECT"));
+            let refusal = Error::unsupported(format!("{name} is supported only as a column of a SELECT"))
+                .hint("call it by itself in the outermost SELECT, before any *, and without DISTINCT, INTO or UNION");
             return if effect == Effect::SetConfig { Ok(None) } else { Err(refusal) };
         }
         let wrong = || Error::new("42883", format!("{name} does not take {} arguments", arguments.len()));
