@@ -27,8 +27,6 @@ use crate::error::{Error, Result, from_core, to_core};
 #[derive(Clone)]
 pub(crate) struct Backend {
     pub session: Session,
-    /// Identifies the connection in cancel requests.
-    pub pid: i32,
 }
 
 /// A statement for the core.

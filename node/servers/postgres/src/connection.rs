@@ -13,7 +13,7 @@ use std::sync::Arc;
 use pgwire::messages::PgWireFrontendMessage as Frontend;
 use pgwire::messages::response::{self, NoticeResponse, ReadyForQuery};
 use pgwire::messages::startup::{BackendKeyData, ParameterStatus, SecretKey};
-use raftduck_control::{CancelKey, Gateway, TransactionStatus};
+use raftduck_control::{Gateway, TransactionStatus};
 use raftduck_postgres_codec::command::ALL_ROWS;
 use raftduck_postgres_codec::parser::Parser;
 use tokio_util::sync::CancellationToken;
@@ -70,9 +70,9 @@ enum Phase {
 }
 
 impl Connection {
-    pub(crate) fn new(socket: Socket, backend: Backend, key: CancelKey) -> Result<Self> {
+    pub(crate) fn new(socket: Socket, backend: Backend) -> Result<Self> {
         Ok(Self {
-            client: Client { socket, key, session: backend.session.clone() },
+            client: Client { socket, key: backend.session.cancel_key(), session: backend.session.clone() },
             memory: Memory::new(backend.session.reserve().map_err(from_core)?),
             cursor_memory: Memory::new(backend.session.reserve().map_err(from_core)?),
             backend,
@@ -115,7 +115,7 @@ impl Connection {
             self.backend.session.bearer().name().to_owned(),
         ))?;
         self.report_settings()?;
-        self.client.socket.send(BackendKeyData::new(self.backend.pid, SecretKey::I32(self.client.key.secret)))?;
+        self.client.socket.send(BackendKeyData::new(self.client.key.pid, SecretKey::I32(self.client.key.secret)))?;
         self.ready().await?;
         loop {
             self.wait_for_message(stop).await?;

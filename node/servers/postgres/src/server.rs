@@ -71,10 +71,7 @@ impl Server {
             }
             Request::TooLarge { length } => Some(socket.refuse("a startup message", STARTUP_BYTES, length)),
             Request::Session(startup) => match startup.log_in(&mut socket, &self.gateway).await {
-                Ok(session) => {
-                    let key = self.gateway.cancel_key();
-                    return Connection::new(socket, Backend { session, pid: key.pid }, key).map(Some);
-                }
+                Ok(session) => return Connection::new(socket, Backend { session }).map(Some),
                 Err(error) => {
                     self.gateway.control.metrics.postgres_error(error.sqlstate);
                     Some(error)

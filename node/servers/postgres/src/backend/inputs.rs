@@ -75,7 +75,7 @@ impl Backend {
     fn session_input(&self, name: &str) -> Option<String> {
         Some(match name {
             "user" => self.session.bearer().rights().user.clone(),
-            "backend_pid" => self.pid.to_string(),
+            "backend_pid" => self.session.pid().to_string(),
             "version" => {
                 format!(
                     "PostgreSQL {} (Raftduck {})",

@@ -5,9 +5,7 @@ CREATE VIEW pg_stat_activity (
     datid oid = 5, datname name = current_database(), pid int4 = pid, leader_pid int4 = NULL,
     usesysid oid = _pg_role_oid(user_name), usename name = user_name, application_name text = coalesce(application, ''),
     client_addr inet = client_address, client_hostname text, client_port int4 = client_port,
-    backend_start timestamptz = _pg_utc(began_at),
-    -- A statement outside of a transaction is one.
-    xact_start timestamptz = _pg_utc(coalesce(transaction_began_at, if(state = 'active', statement_began_at, NULL))),
+    backend_start timestamptz = _pg_utc(began_at), xact_start timestamptz = _pg_utc(transaction_began_at),
     query_start timestamptz = _pg_utc(statement_began_at), state_change timestamptz = _pg_utc(state_changed_at),
     wait_event_type text = CASE
         WHEN wait IN ('lock', 'row') THEN 'Lock' WHEN wait IS NOT NULL THEN 'IPC' WHEN state <> 'active' THEN 'Client'
@@ -18,11 +16,11 @@ CREATE VIEW pg_stat_activity (
     END,
     state text = state, backend_xid oid = NULL, backend_xmin oid = NULL, query_id int8 = NULL,
     query text = coalesce(sql, ''),
-    backend_type text = if(protocol IN ('flight', 'http', 'postgres'), 'client backend', protocol)
+    backend_type text = if(protocol NOT IN ('flight', 'http', 'postgres'), protocol, 'client backend')
 ) FROM raftduck.sessions;
 
--- As in PostgreSQL, a wait for a row is one for the lock that the row's writer has on its own transaction. The writer's pid
--- stands for that transaction.
+-- As in PostgreSQL, a writer of rows has a lock on their table, and one on its own transaction, for which the next writer of
+-- such a row waits. The writer's pid stands for that transaction.
 CREATE VIEW pg_locks (
     locktype text = kind, database oid = if(kind = 'relation', 5, NULL), relation oid = _pg_table_oid(table_id),
     page int4 = NULL, tuple int2 = NULL, virtualxid text, transactionid oid = writer, classid oid = NULL,
@@ -30,7 +28,7 @@ CREATE VIEW pg_locks (
     granted bool = granted, fastpath bool, waitstart timestamptz = _pg_utc(waiting_since)
 ) FROM (
     SELECT 'relation' AS kind, table_id, NULL AS writer, pid, mode, granted, waiting_since
-    FROM raftduck.locks WHERE kind = 'table'
+    FROM raftduck.locks WHERE kind = 'table' OR granted
     UNION ALL
     SELECT 'transactionid', NULL, writer, pid, 'ShareLock', false, waiting_since FROM _pg_row_waits
     UNION ALL

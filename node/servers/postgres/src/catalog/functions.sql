@@ -162,8 +162,8 @@ CREATE MACRO pg_client_encoding(), getdatabaseencoding() AS 'UTF8'::VARCHAR;
 
 CREATE MACRO _pg_utc($time) AS make_timestamptz(epoch_us($time));
 CREATE MACRO _pg_role_oid($name) AS _pg_lookup(FROM _pg_roles, name, id)[$name];
--- The same as `oid` in snapshot.rs.
-CREATE MACRO _pg_table_oid($id) AS ($id::BIGINT * 4 + 16384) & 4294967295;
+-- The same as `oid` in snapshot.rs. In system tables, the ids of materialized views begin at 2^32.
+CREATE MACRO _pg_table_oid($id) AS ($id::BIGINT * 4 + 16384 + if($id < 4294967296, 0, 3)) & 4294967295;
 
 CREATE MACRO pg_blocking_pids($pid) RETURNS ints AS coalesce(
     _pg_lookup(FROM raftduck.sessions WHERE len(blocked_by) > 0, pid, blocked_by)[$pid::INTEGER], []
