@@ -99,6 +99,8 @@ async fn a_token_is_the_password_until_it_is_removed() -> Result<()> {
     let limited = log_in(&address, "limited").await?;
     let listed = "SELECT relname, has_table_privilege(oid, 'insert') FROM pg_class WHERE relkind = 'r' ORDER BY 1";
     assert_eq!(lines(&limited, listed).await?, ["own|t", "t|f"]);
+    let sized = "SELECT relname FROM pg_stat_user_tables WHERE pg_table_size(relid) >= 0 ORDER BY 1";
+    assert_eq!(lines(&limited, sized).await?, ["own", "t"]);
     assert_eq!(sqlstate(limited.batch_execute("SELECT 'secret'::regclass").await)?, "42P01");
 
     std::fs::write(&tokens, "writer write\n")?;
