@@ -13,13 +13,13 @@ use std::sync::Arc;
 use pgwire::messages::PgWireFrontendMessage as Frontend;
 use pgwire::messages::response::{self, NoticeResponse, ReadyForQuery};
 use pgwire::messages::startup::{BackendKeyData, ParameterStatus, SecretKey};
-use raftduck_control::{CancelKey, Gateway, TransactionStatus};
+use raftduck_control::{Gateway, TransactionStatus};
 use raftduck_postgres_codec::command::ALL_ROWS;
 use raftduck_postgres_codec::parser::Parser;
 use tokio_util::sync::CancellationToken;
 
 use crate::backend::Backend;
-use crate::error::{Error, Result, c_string, from_core, sqlstate};
+use crate::error::{Error, Result, c_string, from_core, sqlstate, terminated};
 use crate::memory::Memory;
 use crate::socket::Socket;
 
@@ -70,9 +70,9 @@ enum Phase {
 }
 
 impl Connection {
-    pub(crate) fn new(socket: Socket, backend: Backend, key: CancelKey) -> Result<Self> {
+    pub(crate) fn new(socket: Socket, backend: Backend) -> Result<Self> {
         Ok(Self {
-            client: Client { socket, key, session: backend.session.clone() },
+            client: Client { socket, key: backend.session.cancel_key(), session: backend.session.clone() },
             memory: Memory::new(backend.session.reserve().map_err(from_core)?),
             cursor_memory: Memory::new(backend.session.reserve().map_err(from_core)?),
             backend,
@@ -88,8 +88,10 @@ impl Connection {
     pub(crate) async fn run(mut self, gateway: &Gateway, stop: &CancellationToken) {
         let _counted = gateway.control.metrics.postgres_connection();
         let removed = gateway.until_removed((*self.backend.session.bearer()).clone());
+        let termination = self.backend.session.terminated();
         let error = tokio::select! {
             biased;
+            () = termination.cancelled() => Some(terminated()),
             () = removed => {
                 Some(Error::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, "the user or token was removed or changed"))
             }
@@ -99,7 +101,12 @@ impl Connection {
             gateway.control.metrics.postgres_error(error.sqlstate);
         }
         self.backend.session.cancel();
-        self.client.socket.close(error).await;
+        self.into_socket().close(error).await;
+    }
+
+    /// Ends the session, whose locks must not wait for a client that does not read.
+    fn into_socket(self) -> Socket {
+        self.client.socket
     }
 
     async fn serve(&mut self, stop: &CancellationToken) -> Result<()> {
@@ -108,7 +115,7 @@ impl Connection {
             self.backend.session.bearer().name().to_owned(),
         ))?;
         self.report_settings()?;
-        self.client.socket.send(BackendKeyData::new(self.backend.pid, SecretKey::I32(self.client.key.secret)))?;
+        self.client.socket.send(BackendKeyData::new(self.client.key.pid, SecretKey::I32(self.client.key.secret)))?;
         self.ready().await?;
         loop {
             self.wait_for_message(stop).await?;
