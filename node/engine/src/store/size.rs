@@ -1,5 +1,7 @@
 //! The size of a table in the store's file, and the numbers of its rows and values.
 
+mod usage;
+
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
@@ -13,6 +15,8 @@ use crate::query::spec::QuerySpec;
 use crate::scan::Scan;
 use crate::store::Store;
 use crate::table_rows::TableRows;
+
+pub use self::usage::TableUsage;
 
 /// This reads no rows, but it waits for its turn like any query.
 const LONGEST: Duration = Duration::from_secs(5);
@@ -37,14 +41,18 @@ pub struct TableSize {
 /// The last entry of each partition that may have changed a table.
 type LastChanges = BTreeMap<PartitionId, LogIndex>;
 
-/// The sizes that were measured after a checkpoint had the table's last changes. Gateways keep asking for them.
+/// What was measured before, since gateways keep asking for it.
 #[derive(Default)]
-pub(super) struct KnownSizes(Mutex<HashMap<TableId, (LastChanges, TableSize)>>);
+pub(super) struct KnownSizes {
+    /// The sizes that were measured after a checkpoint had the table's last changes.
+    tables: Mutex<HashMap<TableId, (LastChanges, TableSize)>>,
+    samples: Mutex<usage::Samples>,
+}
 
 impl Store {
     /// The size of a table. It is empty if the store does not have the table.
     pub async fn table_size(&self, table: TableId) -> Result<TableSize, QueryError> {
-        let (shared, KnownSizes(known)) = (self.shared(), &self.0.sizes);
+        let (shared, known) = (self.shared(), &self.0.sizes.tables);
         if shared.schemas.stored_version(table).is_none() {
             return Ok(TableSize::default());
         }
@@ -82,11 +90,16 @@ impl Store {
     }
 
     async fn one_row(&self, sql: String) -> Result<Option<RecordBatch>, QueryError> {
+        Ok(self.batches(sql).await?.into_iter().next())
+    }
+
+    async fn batches(&self, sql: String) -> Result<Vec<RecordBatch>, QueryError> {
         let mut answer = self.query(QuerySpec::new(sql, Vec::new(), LONGEST)).await?;
-        let row = answer.next().await?;
-        // A session is kept only if its answer was read to the end.
-        while answer.next().await?.is_some() {}
-        Ok(row)
+        let mut batches = Vec::new();
+        while let Some(batch) = answer.next().await? {
+            batches.push(batch);
+        }
+        Ok(batches)
     }
 }
 
@@ -104,8 +117,8 @@ fn counts_query(table: &str, live: &Scan) -> String {
     )
 }
 
-/// A query for the bytes of a table in the database `store`. If the table has more than about `segments` segments, the
-/// size of these is scaled up by their share of its cells.
+/// A query for the bytes of a table in the database `store`, and for the number of its rows that these hold. If the table
+/// has more than about `segments` segments, the size of these is scaled up by their share of its cells.
 fn size_query(table: &str, live: &Scan, segments: u32) -> String {
     // Long values are in additional blocks. Columns of every type have the segments `[column, 0]`, which say for each
     // row whether it is NULL.
@@ -114,13 +127,16 @@ fn size_query(table: &str, live: &Scan, segments: u32) -> String {
                         FROM pragma_table_info('{table}')),
               sampled AS (SELECT count(*) AS segments,
                                  list([block_id] || additional_block_ids) FILTER (persistent AND block_id >= 0) AS ids,
-                                 sum(count) FILTER (column_path = '[' || column_id || ', 0]') AS cells
-                          FROM (FROM pragma_storage_info('{table}') LIMIT (SELECT most FROM shape)))
+                                 sum(count) FILTER (column_path = '[' || column_id || ', 0]') AS cells,
+                                 sum(count) FILTER (column_path = '[' || column_id || ', 0]' AND persistent) AS written
+                          FROM (FROM pragma_storage_info('{table}') LIMIT (SELECT most FROM shape))),
+              counted AS (SELECT count(*) AS row_count FROM {live})
          SELECT CAST(coalesce(list_unique(flatten(ids)), 0)
                      * (SELECT any_value(block_size) FROM pragma_database_size() WHERE database_name = 'store')
-                     * if(segments < most OR cells IS NULL, 1, (SELECT count(*) FROM {live}) * width / cells)
-                     AS BIGINT)
-         FROM shape, sampled"
+                     * if(segments < most OR cells IS NULL, 1, row_count * width / cells)
+                     AS BIGINT),
+                CAST(coalesce(row_count * written / nullif(cells, 0), 0) AS BIGINT)
+         FROM shape, sampled, counted"
     )
 }
 

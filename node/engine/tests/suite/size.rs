@@ -42,3 +42,17 @@ async fn a_size_follows_later_rows_and_their_checkpoint() {
     let last = store.table_size(table.id).await.unwrap();
     assert!(last.rows == 300_000 && last.bytes > first.bytes, "{first:?} {last:?}");
 }
+
+#[tokio::test]
+async fn usage_has_rows_and_bytes_before_and_after_a_checkpoint() {
+    let (_folder, store) = fresh();
+    let table = events();
+    let asked = [table.id, TableId(99)].into();
+    apply_all(&store, 1, 1, vec![set_schema(&table), insert(&table, 1, &rows(0, 15_000))]).await;
+    for _ in 0..2 {
+        let all = store.usage(&asked, true).await.unwrap();
+        let usage = all[&table.id];
+        assert!(all.len() == 1 && usage.rows == 15_000 && usage.table_bytes > 0 && usage.history_bytes == 0, "{all:?}");
+        store.checkpoint().await.unwrap();
+    }
+}

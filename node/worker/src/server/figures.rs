@@ -1,10 +1,19 @@
-//! This store's statistics for the list of all stores: bytes, running queries, and how far its followers lag behind.
+//! This store's statistics: bytes, running queries, how far its followers lag behind, and what each table takes.
 
-use raftduck_wire::proto::store::{FiguresResponse, Lag};
+use std::time::Duration;
+
+use raftduck_model::TableId;
+use raftduck_replica::catch_up;
+use raftduck_wire::proto::store::{FiguresResponse, Lag, TableUsage, UsageRequest, UsageResponse};
+use tokio::time::Instant;
+use tonic::Status;
 
 use crate::metrics::entries_between;
 use crate::store::Store;
 use crate::volume::space;
+
+/// A store that is further behind leaves it to the others to report the sizes of tables.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The current statistics. Blocks while the file system is asked for its free space.
 pub(crate) fn figures(store: &Store) -> FiguresResponse {
@@ -31,4 +40,21 @@ pub(crate) fn figures(store: &Store) -> FiguresResponse {
         lag,
         value_room: Some(store.engine.free_value_bytes() as u64),
     }
+}
+
+/// What these tables take here, with all rows that were acknowledged before the call.
+pub(crate) async fn usage(store: &Store, request: UsageRequest) -> Result<UsageResponse, Status> {
+    let mut replicas = store.member.replicas();
+    replicas.retain(|local| local.id().partition().is_some());
+    if let Err(behind) = catch_up(&store.member, &replicas, Instant::now() + CATCH_UP_TIMEOUT).await {
+        return Err(Status::unavailable(format!("{} of this store's partitions may lack rows", behind.len())));
+    }
+    let partitions = store.engine.partitions().into_keys().map(|partition| partition.0).collect();
+    let tables = request.tables.into_iter().map(TableId).collect();
+    let usage = store.engine.usage(&tables, !request.rows_only).await;
+    let tables = usage.map_err(|error| Status::unavailable(error.to_string()))?.into_iter().map(|(table, usage)| {
+        let raftduck_engine::TableUsage { rows, table_bytes, history_bytes, index_bytes } = usage;
+        (table.0, TableUsage { rows, table_bytes, history_bytes, index_bytes })
+    });
+    Ok(UsageResponse { partitions, tables: tables.collect() })
 }

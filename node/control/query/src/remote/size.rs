@@ -1,5 +1,7 @@
 //! Estimates the sizes and statistics of tables, which the planner uses.
 
+pub(crate) mod usage;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

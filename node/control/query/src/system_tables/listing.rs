@@ -1,9 +1,11 @@
 //! The rows of the system tables that show the catalog.
 
+use std::collections::HashMap;
+
 use raftduck_model::catalog::{Catalog, DATABASE, DatabaseName, Definition, Object, QualifiedName, SchemaName, View};
 use raftduck_model::ident::quote;
 use raftduck_model::table::{Constraint, ConstraintKind};
-use raftduck_model::{ColumnType, Table};
+use raftduck_model::{ColumnType, Table, TableId};
 use raftduck_sql::constraints::Printer;
 use raftduck_sql::expression::with_current_names;
 use raftduck_sql::token::{Token, tokens};
@@ -24,12 +26,18 @@ pub(super) struct Lister<'a> {
     /// Whether the rows are for `information_schema`, which also lists the system tables, and has no booleans.
     is_standard: bool,
     system_tables: Vec<Table>,
+    row_counts: HashMap<TableId, u64>,
 }
 
 impl<'a> Lister<'a> {
     pub(super) fn new(catalog: &'a Catalog, database: DatabaseName, is_standard: bool) -> Self {
         let system_tables = definitions::all().filter(|table| is_standard && &*table.schema != FUNCTIONS).collect();
-        Self { catalog, database, is_standard, system_tables }
+        Self { catalog, database, is_standard, system_tables, row_counts: HashMap::new() }
+    }
+
+    /// For `estimated_size`, which is NULL for other tables.
+    pub(super) fn with_row_counts(self, row_counts: HashMap<TableId, u64>) -> Self {
+        Self { row_counts, ..self }
     }
 
     pub(super) fn rows(&self, listing: Listing) -> Box<dyn Iterator<Item = Row> + Send + '_> {
@@ -93,7 +101,7 @@ impl<'a> Lister<'a> {
             "comment": table.comment, "table_comment": table.comment, "column_count": table.columns.len(),
             "has_primary_key": !table.primary_key.is_empty(),
             "check_constraint_count": table.checks.len() + table.constraints.iter().filter_map(Constraint::check).count(),
-            "index_count": 0,
+            "index_count": 0, "estimated_size": self.row_counts.get(&table.id),
             "sql": (!self.is_standard).then(|| raftduck_sql::dump::table(table, self.catalog).trim_end().to_owned()),
         });
         with(self.of_table(table), fields)
@@ -236,7 +244,7 @@ fn with(mut row: Row, fields: Value) -> Row {
     row
 }
 
-fn oid(object: &Object) -> u64 {
+pub(super) fn oid(object: &Object) -> u64 {
     FIRST_OBJECT_OID + u64::from(object.id.0)
 }
 
