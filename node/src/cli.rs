@@ -116,6 +116,8 @@ pub(crate) enum Command {
     Status(StatusOptions),
     /// Succeeds if the worker or gateway on this machine serves, as a health check for containers.
     Health(HealthOptions),
+    /// Writes one archive for a bug report, without secrets or rows.
+    Diagnose(DiagnoseOptions),
     /// Lists the stores.
     Stores(StatusOptions),
     /// Lists the partitions with their replicas.
@@ -269,6 +271,21 @@ pub(crate) struct StatusOptions {
     /// How it is printed.
     #[arg(long, short, value_enum, default_value = "table")]
     pub output: StatusOutput,
+    #[command(flatten)]
+    pub server: ServerOptions,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct DiagnoseOptions {
+    /// The archive to write [default: raftduck-diagnose-TIME.tar.gz].
+    #[arg(value_name = "FILE")]
+    pub path: Option<PathBuf>,
+    /// Replaces the file if it exists.
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Seconds after which a part is left out.
+    #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=60))]
+    pub part_timeout: u64,
     #[command(flatten)]
     pub server: ServerOptions,
 }

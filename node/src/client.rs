@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod changes;
+pub(crate) mod diagnose;
 pub(crate) mod dump;
 pub(crate) mod export;
 pub(crate) mod health;

@@ -24,7 +24,7 @@ use admin::{bootstrap, finalise, pass_over, recover, resize, store};
 use clap::CommandFactory;
 use cli::{Cli, Command};
 use client::status::{self, Section};
-use client::{backup, dump, export, health, ingest, kv, queue, shell, source, work};
+use client::{backup, diagnose, dump, export, health, ingest, kv, queue, shell, source, work};
 use mimalloc::MiMalloc;
 use raftduck_duckdb::resources::Machine;
 use raftduck_terminal::print;
@@ -112,6 +112,7 @@ async fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Work(options) => work::run(options).await,
         Command::Status(options) => status::run(options, Section::Whole).await,
         Command::Health(options) => health::run(options).await,
+        Command::Diagnose(options) => diagnose::run(options).await,
         Command::Stores(options) => status::run(options, Section::Stores).await,
         Command::Partitions(options) => status::run(options, Section::Partitions).await,
         Command::Store(command) => store::run(command).await,
