@@ -31,6 +31,7 @@ mod names;
 mod opaque;
 mod pushdown;
 mod scope;
+mod shuffle_key;
 mod source;
 mod states;
 mod stored_groups;

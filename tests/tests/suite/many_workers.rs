@@ -73,6 +73,16 @@ fn queries_with_results() -> Vec<(&'static str, Value, &'static str)> {
             json!([[0, "device 0", 2980.0]]),
             "exchanges devices_given by id: ",
         ),
+        (
+            "SELECT device // 2 AS pair, median(id) FROM readings GROUP BY pair ORDER BY pair LIMIT 2",
+            json!([[0, 2980.5], [1, 2982.5]]),
+            "exchanges readings_given by shuffle_key: ",
+        ),
+        (
+            "SELECT celsius, median(id) FROM readings GROUP BY celsius ORDER BY celsius LIMIT 1",
+            json!([[0.0, 2997.5]]),
+            "exchanges readings_given by shuffle_key: ",
+        ),
         // All rows with the same key are in one partition, so each of its stores can answer alone.
         ("SELECT celsius FROM readings WHERE id = 7", json!([[2.0]]), "Local: "),
         ("SELECT r.id, note FROM readings r JOIN notes n ON r.id = n.id WHERE n.id = '6'", json!([[6, "seen"]]), "Local: "),

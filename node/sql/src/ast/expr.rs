@@ -218,6 +218,8 @@ keywords! {
         Not = "OPERATOR_NOT",
         Coalesce = "OPERATOR_COALESCE",
         IsNotNull = "OPERATOR_IS_NOT_NULL",
+        /// NULL if its child fails.
+        Try = "OPERATOR_TRY",
         Grouping = "GROUPING_FUNCTION",
         ArrayExtract = "ARRAY_EXTRACT",
         ArraySlice = "ARRAY_SLICE",

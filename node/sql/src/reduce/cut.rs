@@ -6,6 +6,7 @@
 //! that the statement can need ([`remaining`]).
 
 mod broadcast;
+mod candidates;
 mod common;
 mod contained;
 mod divide;
@@ -279,7 +280,7 @@ impl<'a, 'b> Splitter<'a, 'b> {
         let partial = stores.query().as_select().filter(|_| !local_query.is_whole);
         let estimate = partial.and_then(|partial| self.estimate_groups(partial)).unwrap_or_default();
         let keys = partial.map(|partial| self.distinct_keys(partial)).unwrap_or_default();
-        let inputs = self.plan_inputs(stores, given, &|_, _| Some(self.known.division.to_all_stores())).ok_or(None)?;
+        let inputs = self.plan_inputs(stores, given, None).ok_or(None)?;
         let reads = self.own_tables(query, &inputs);
         let rest = self.add_answers(&answers, inputs, reads, rest)?;
         self.gathered_groups = self.gathered_groups.max(estimate);

@@ -13,6 +13,7 @@
 //! A query is refused with the reason unless all of this can be proved.
 
 mod aggregation;
+mod computed;
 mod expression;
 mod from;
 mod types;
@@ -23,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftduck_model::ColumnType;
 
 use super::scope::{Column, Resolved, Scope, column_in};
+use super::shuffle_key::ShuffleKey;
 use super::source::conditions;
 use super::states::has_large_state;
 use super::table_refs::{TableRefs, table_names_in};
@@ -31,6 +33,7 @@ use crate::tree::index_of_alias;
 pub(crate) use aggregation::groups;
 pub(super) use aggregation::is_order_independent;
 use aggregation::{has_renamed_duplicate, may_unnest_struct};
+use computed::ComputedColumn;
 
 /// A query that stores can run on their own partitions, completely or in part.
 pub(super) struct LocalQuery {
@@ -56,9 +59,9 @@ impl LocalQuery {
 pub(super) struct Placement {
     /// References whose tables every store has completely.
     pub replicated: BTreeSet<String>,
-    /// The columns by which stores have exchanged the rows of all other references. Empty if there was no exchange: the
+    /// The keys by which stores have exchanged the rows of all other references. Empty if there was no exchange: the
     /// tables' own keys then decide.
-    pub exchanged: BTreeMap<String, usize>,
+    pub exchanged: BTreeMap<String, ShuffleKey>,
     /// Whether the rows of `replicated` may be in another order on each store.
     pub is_unordered: bool,
 }
@@ -156,6 +159,8 @@ struct LocalChecker<'a> {
     lists: BTreeSet<usize>,
     /// The [`types::simplified`] type of each column, by the column's id, if it is known.
     types: BTreeMap<usize, ColumnType>,
+    /// The expressions by which rows were exchanged, while they have the same values as in their tables.
+    computed: Vec<ComputedColumn<'a>>,
     /// Pairs of columns that are equal in all relevant rows.
     equal: Vec<(usize, usize)>,
     /// The scopes of the current query and of those around it. The last one is the innermost.
@@ -181,6 +186,7 @@ impl<'a> LocalChecker<'a> {
             kinds: Vec::new(),
             lists: BTreeSet::new(),
             types: BTreeMap::new(),
+            computed: Vec::new(),
             equal: Vec::new(),
             scopes: Vec::new(),
             outer_columns: Vec::new(),
@@ -329,8 +335,7 @@ impl<'a> LocalChecker<'a> {
 
     /// Whether an expression of the innermost query is one of its partitioning columns.
     fn is_partitioning_column(&self, expression: &Expr, partitioning: &Partitioning) -> bool {
-        let column = self.scopes.last().and_then(|scope| scope.column(expression));
-        column.is_some_and(|column| self.any_equal(&[column], &partitioning.columns, &[]))
+        self.own_column_for(expression).is_some_and(|column| self.any_equal(&[column], &partitioning.columns, &[]))
     }
 
     /// The result columns of the innermost query, with the names that an outer query uses.
@@ -360,7 +365,7 @@ impl<'a> LocalChecker<'a> {
                 }
                 _ => {
                     let known = self.type_of(item);
-                    let id = self.new_column(None);
+                    let id = self.own_column_for(item).unwrap_or_else(|| self.new_column(None));
                     self.types.extend(known.map(|known| (id, known)));
                     columns.push(Column { name, id, unqualified: true });
                 }
@@ -379,7 +384,7 @@ impl<'a> LocalChecker<'a> {
     /// The two columns of a condition `one = other`, if equal values of them are in the same partition.
     fn equality(&self, condition: &Expr) -> Option<(usize, usize)> {
         let [left, right] = condition.as_equality()?;
-        self.colocated_pair([self.column(left)?, self.column(right)?])
+        self.colocated_pair([self.column_for(left)?, self.column_for(right)?])
     }
 
     /// The two columns, if equal values of them are in the same partition.

@@ -11,6 +11,7 @@ use crate::plan::{Destination, Shipment};
 use crate::reduce::group::{SplitQuery, split_groups};
 use crate::reduce::local::{LocalQuery, Placement, check_local, kind};
 use crate::reduce::names::result_names;
+use crate::reduce::shuffle_key::ShuffleKey;
 use crate::reduce::table_refs::table_names_in;
 use crate::tree::Tree;
 
@@ -104,7 +105,7 @@ impl Splitter<'_, '_> {
         let distinct = self.distinct_keys(partial);
         // The arguments of DISTINCT aggregates follow the query's own keys.
         let are_few = self.combinations(query, keys.get(..merge.group_by.len())?) < MAX_REPEATED_GROUPS;
-        let inputs = self.plan_inputs(stores, given, &|_, _| Some(self.known.division.to_all_stores()))?;
+        let inputs = self.plan_inputs(stores, given, None)?;
         // Copies of a subquery share their answers, so that sums of floating-point numbers are equal in them.
         let is_same =
             |(sent, query): &&Step| matches!(sent.destination, Destination::Exchange { .. }) && *query == inputs.query;
@@ -115,7 +116,8 @@ impl Splitter<'_, '_> {
         self.table_refs.reserve_name(&called);
         self.table_refs.add_given(groups.table.clone());
         let by_key = groups.table.columns.iter().zip(distinct).enumerate().filter_map(|(column, (key, distinct))| {
-            let placement = Placement { exchanged: BTreeMap::from([(called.clone(), column)]), ..Placement::default() };
+            let exchanged = BTreeMap::from([(called.clone(), ShuffleKey::Column(column))]);
+            let placement = Placement { exchanged, ..Placement::default() };
             let merged = check_local(&self.table_refs, &placement, &merge).ok().filter(LocalQuery::completes_groups)?;
             // Without statistics, an integer most likely has many values.
             let is_integer = kind(&key.kind)?.is_integer();

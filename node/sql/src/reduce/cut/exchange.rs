@@ -1,9 +1,9 @@
 //! Has the stores exchange rows if a query needs large tables that are not partitioned as it requires. Examples are
 //! joins on other columns than the partition keys, and medians or windows over groups that are spread over all stores.
 //!
-//! Stores then send each row to the store that the hash of a column selects. With the right columns, each store can run
-//! the query on its share. [`super::super::local`] decides whether that gives the result, as for tables that are
-//! partitioned by these columns.
+//! Stores then send each row to the store that the hash of a column or an expression selects. With the right keys, each
+//! store can run the query on its share. [`super::super::local`] decides whether that gives the result, as for tables
+//! that are partitioned by these keys.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -12,22 +12,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftduck_model::table::Table;
 
 use super::broadcast::{CHEAP_BYTES, FILTERED_FRACTION, width_of};
+use super::candidates::Candidates;
 use super::divide::is_distinct;
 use super::remaining::{SIMILAR_SIZE_FACTOR, has_all_rows};
 use super::statistics::divides_evenly;
 use super::{Splitter, Step, inner_queries, queries};
-use crate::ast::{Expr, ExprKind, Select, TableRef, Visit};
+use crate::ast::{Expr, Select, Visit};
 use crate::node::statement;
 use crate::plan::Destination;
 use crate::reduce::group::SplitQuery;
-use crate::reduce::local::{LocalQuery, Placement, check_local, groups, kind};
+use crate::reduce::local::{LocalQuery, Placement, check_local, groups};
 use crate::reduce::names::result_names;
 use crate::reduce::opaque::OpaqueCalls;
+use crate::reduce::shuffle_key::ShuffleKey;
 use crate::reduce::table_refs::table_names_in;
 use crate::tree::Tree;
 
-/// The most columns of a table by which an exchange is considered.
-const MAX_COLUMNS: usize = 12;
 /// The most exchanges that are considered for a query. Each of them takes as long as reading the whole query.
 const MAX_CHECKS: usize = 400;
 
@@ -37,7 +37,7 @@ pub(super) struct Exchange {
     pub local_query: LocalQuery,
     /// The size of the tables of which every store would get all rows.
     pub replicated_bytes: u64,
-    /// Whether the column that divides the largest table has so few values that some stores would get most rows.
+    /// Whether the key that divides the largest table may have so few values that some stores would get most rows.
     pub is_uneven: bool,
 }
 
@@ -117,8 +117,9 @@ impl Splitter<'_, '_> {
         if !has_work {
             return None;
         }
+        let candidates = self.all_keys(query);
         self.run_in_processes(query, |splitter, query| {
-            splitter.exchanges(query).into_iter().filter(|it| is_useful(&it.local_query)).collect()
+            splitter.exchanges(query, &candidates).into_iter().filter(|it| is_useful(&it.local_query)).collect()
         })
     }
 
@@ -139,26 +140,31 @@ impl Splitter<'_, '_> {
         exchanges(self, &query).into_iter().find_map(|Exchange { placement, local_query, .. }| {
             let SplitQuery { mut stores, mut rest } = self.split(&query, &local_query, &names, &answers)?;
             calls.restore(&mut stores).and(calls.restore(&mut rest))?;
-            let inputs = self.plan_inputs(stores, &read, &|name, sent| self.exchanged_by(&placement, name, sent))?;
+            let inputs = self.plan_inputs(stores, &read, Some(&placement))?;
             self.add_answers(&answers, inputs, Vec::new(), rest).ok()
         })
     }
 
-    /// Where the rows of a reference go, if `sent` has the column that decides this.
-    fn exchanged_by(&self, placement: &Placement, name: &str, sent: &Table) -> Option<Destination> {
+    /// Where the rows of a reference go, if `sent` has the columns that decide this. A computed key follows these.
+    pub(super) fn exchanged_by(&self, placement: &Placement, name: &str, sent: &Table) -> Option<Destination> {
         let in_place = self.known.division.in_place;
         let by = |column| if in_place { Destination::InPlace { column } } else { Destination::Exchange { column } };
         if placement.replicated.contains(name) {
             return Some(by(None));
         }
-        let Some(column) = placement.exchanged.get(name) else { return (!in_place).then_some(Destination::OwnProcess) };
-        let column = self.table_refs.table(name)?.columns.get(*column)?;
-        let (place, _) = sent.column(&column.name)?;
+        let place = match placement.exchanged.get(name) {
+            None => return (!in_place).then_some(Destination::OwnProcess),
+            Some(ShuffleKey::Column(place)) => sent.column(&self.table_refs.table(name)?.columns.get(*place)?.name)?.0,
+            Some(ShuffleKey::Computed(key)) => {
+                let mut read = key.value.exprs().filter_map(Expr::unqualified_name);
+                read.all(|column| sent.column(column).is_some()).then_some(sent.columns.len())?
+            }
+        };
         Some(by(Some(place)))
     }
 
     /// The ways to exchange rows so that stores can run a query, at least in part. The best one is the first.
-    pub(super) fn exchanges(&self, query: &Select) -> Vec<Exchange> {
+    pub(super) fn exchanges(&self, query: &Select, candidates: &Candidates) -> Vec<Exchange> {
         let all: BTreeSet<String> = table_names_in(query).into_iter().collect();
         let mut tables: Vec<(u64, &Table)> = all
             .iter()
@@ -167,14 +173,7 @@ impl Splitter<'_, '_> {
             .collect();
         tables.sort_by_key(|(bytes, table)| (Reverse(*bytes), table.name.clone()));
         let Some(((largest_bytes, largest), others)) = tables.split_first() else { return Vec::new() };
-        let named = compared_columns(query, self.known.division.many_groups);
-        let columns = |table: &Table| {
-            let columns = table.columns.iter().enumerate();
-            let columns = columns.filter(|(_, column)| {
-                kind(&column.kind).is_some() && named.contains(&column.name.to_ascii_lowercase())
-            });
-            columns.map(|(place, _)| place).take(MAX_COLUMNS).collect::<Vec<_>>()
-        };
+        let keys = |table: &Table| candidates.get(&table.name.to_ascii_lowercase()).map_or(&[][..], Vec::as_slice);
         let checks = Cell::new(MAX_CHECKS);
         let check = |placement: &Placement| {
             checks.set(checks.get().checked_sub(1)?);
@@ -182,17 +181,17 @@ impl Splitter<'_, '_> {
         };
         // The placement in which one more table is exchanged instead of replicated.
         let with_exchanged = |placement: &Placement, table: &Table, must_be_whole: bool| {
-            columns(table).into_iter().find_map(|column| {
+            keys(table).iter().find_map(|key| {
                 let (mut next, name) = (placement.clone(), table.name.to_ascii_lowercase());
                 next.replicated.remove(&name);
-                next.exchanged.insert(name, column);
+                next.exchanged.insert(name, key.clone());
                 check(&next).filter(|local_query| local_query.is_whole || !must_be_whole).map(|it| (next, it))
             })
         };
-        let found = columns(largest).into_iter().filter_map(|column| {
+        let found = keys(largest).iter().filter_map(|key| {
             let alone = Placement {
                 replicated: others.iter().map(|(_, table)| table.name.to_ascii_lowercase()).collect(),
-                exchanged: BTreeMap::from([(largest.name.to_ascii_lowercase(), column)]),
+                exchanged: BTreeMap::from([(largest.name.to_ascii_lowercase(), key.clone())]),
                 is_unordered: true,
             };
             let (mut placement, mut local_query) = match check(&alone) {
@@ -212,33 +211,12 @@ impl Splitter<'_, '_> {
                     None => replicated_bytes = replicated_bytes.saturating_add(*bytes),
                 }
             }
-            let is_uneven = !divides_evenly(self.distinct_values_at(&largest.name, column));
+            let is_uneven =
+                key.column().is_none_or(|column| !divides_evenly(self.distinct_values_at(&largest.name, column)));
             Some(Exchange { placement, local_query, replicated_bytes, is_uneven })
         });
         let mut found: Vec<Exchange> = found.filter(|found| found.replicated_bytes <= *largest_bytes).collect();
         found.sort_by_key(|found| (found.replicated_bytes, found.is_uneven, !found.local_query.is_whole));
         found
     }
-}
-
-/// The names, in lower case, of the columns that a query compares with others, or that it selects or groups by as they
-/// are. Only an exchange by one of these can be of use. `with_distinct` adds the arguments of DISTINCT aggregates.
-fn compared_columns(query: &Select, with_distinct: bool) -> BTreeSet<String> {
-    let mut compared: Vec<&Expr> = Vec::new();
-    for select in query.selects().chain([query]) {
-        compared.extend(select.items.iter().chain(&select.group_by));
-    }
-    for expr in query.exprs() {
-        match &expr.kind {
-            ExprKind::Subquery(subquery) => compared.extend(&subquery.child),
-            ExprKind::Function(function) if with_distinct && function.call.distinct => {
-                compared.extend(function.call.values())
-            }
-            ExprKind::Window(window) => compared.extend(&window.partitions),
-            _ => compared.extend(expr.as_equality().into_iter().flatten()),
-        }
-    }
-    let columns = compared.into_iter().filter_map(|expr| expr.column_names().last());
-    let using = query.relations().filter_map(TableRef::as_join).flat_map(|join| &join.using);
-    columns.chain(using).map(|name| name.to_ascii_lowercase()).collect()
 }

@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftduck_model::table::Table;
+use raftduck_model::table::{Column, Table};
 
 use super::broadcast::CHEAP_BYTES;
 use super::{Needed, Splitter, Step, find_same_query, read_columns};
-use crate::ast::Select;
+use crate::ast::{Select, Visit};
 use crate::node::{conjunction, is_in, reference, select, statement, subquery, table};
 use crate::plan::{Destination, SemiJoin, Shipment};
 use crate::reduce::join::semi_joins;
+use crate::reduce::local::Placement;
+use crate::reduce::shuffle_key::ComputedKey;
 use crate::reduce::table_refs::{rename, table_names_in};
 use crate::tree::Tree;
 
@@ -27,13 +29,17 @@ pub(super) struct Inputs {
 
 impl Splitter<'_, '_> {
     /// The tables that stores need as input, in order to run a query that reads the tables in `given` besides the
-    /// stores' own rows. `destination` says where the rows of a reference go, once it is known which columns are sent.
+    /// stores' own rows. Without an `exchange`, each store gets all rows of these.
     pub(super) fn plan_inputs(
         &self,
         stores: Tree,
         given: &BTreeSet<String>,
-        destination: &dyn Fn(&str, &Table) -> Option<Destination>,
+        exchange: Option<&Placement>,
     ) -> Option<Inputs> {
+        let destination = |name: &str, sent: &Table| match exchange {
+            Some(placement) => self.exchanged_by(placement, name, sent),
+            None => Some(self.known.division.to_all_stores()),
+        };
         let here: BTreeSet<String> = table_names_in(&stores).into_iter().collect();
         let tables: Vec<&Table> = given.intersection(&here).filter_map(|name| self.table_refs.table(name)).collect();
         let names: BTreeMap<String, String> = tables
@@ -73,7 +79,11 @@ impl Splitter<'_, '_> {
             let sent = Table { name: name.clone(), ..shipment.table };
             let step = (Shipment { table: sent, destination, is_reduced: true, ..shipment }, query);
             let filters = filters.get(&lower(table)).filter(|_| !matches!(destination, Destination::InPlace { .. }));
-            let (shipment, query) = filtered(step, filters.into_iter().flatten(), &everywhere);
+            let (mut shipment, mut query) = filtered(step, filters.into_iter().flatten(), &everywhere);
+            if let Some(key) = exchange.and_then(|placement| placement.exchanged.get(&lower(table))?.computed()) {
+                read_only(&mut inputs.query, &shipment.table);
+                query = with_key(&query, &mut shipment.table, key);
+            }
             let same = find_same_query(self.steps.iter().chain(&inputs.steps), &query, destination).cloned();
             let sent = same.unwrap_or_else(|| {
                 inputs.steps.push((shipment.clone(), query));
@@ -163,6 +173,27 @@ fn filtered<'a>(
     let items = shipment.table.columns.iter().map(|column| reference(&column.name)).collect();
     let from = subquery(query.query().clone(), "", Vec::new());
     (shipment, statement(Select { where_clause: conjunction(conditions), ..select(items, from) }))
+}
+
+/// Makes a query read only the columns that a table has now, also where it has a star.
+fn read_only(query: &mut Tree, sent: &Table) {
+    query.visit_relations(|node| {
+        if node.is_table(&sent.name) {
+            let items = sent.columns.iter().map(|column| reference(&column.name)).collect();
+            *node = subquery(select(items, table(&sent.name)), node.exposed_name(), node.column_aliases().to_vec());
+        }
+    });
+}
+
+/// Adds a last column with the key to a table, and returns the query for its rows.
+fn with_key(rows: &Tree, sent: &mut Table, key: &ComputedKey) -> Tree {
+    let mut name = "shuffle_key".to_owned();
+    while sent.column(&name).is_some() {
+        name.push('_');
+    }
+    let items = sent.columns.iter().map(|column| reference(&column.name)).chain([key.hashed().named(&name)]).collect();
+    sent.columns.push(Column::new(name, key.hashed_type.clone()));
+    statement(select(items, subquery(rows.query().clone(), "", Vec::new())))
 }
 
 /// The name of a table's reference, in lower case.

@@ -16,6 +16,7 @@ use crate::node::statement;
 use crate::plan::Destination;
 use crate::reduce::group::SplitQuery;
 use crate::reduce::names::result_names;
+use crate::reduce::shuffle_key::ShuffleKey;
 use crate::reduce::table_refs::{TableRefs, rename, table_names_in};
 use crate::tree::Tree;
 
@@ -75,11 +76,12 @@ impl Splitter<'_, '_> {
         let query = rest.query().as_select()?;
         let names = result_names(&stage.table_refs, stage.describe, query)?;
         let is_good = |exchange: &Exchange| exchange.replicated_bytes <= CHEAP_BYTES && !exchange.is_uneven;
-        stage.exchanges(query).into_iter().filter(is_good).find_map(|Exchange { placement, local_query, .. }| {
+        let exchanges = stage.exchanges(query, &stage.column_keys(query));
+        exchanges.into_iter().filter(is_good).find_map(|Exchange { placement, local_query, .. }| {
             let mut columns = BTreeMap::new();
             for reference in table_names_in(query) {
                 let Some(table) = stage.table_refs.catalog_name(&reference) else { continue };
-                let column = placement.exchanged.get(&reference).copied();
+                let column = placement.exchanged.get(&reference).and_then(ShuffleKey::column);
                 // A table is sent once, however often it is read.
                 (*columns.entry(table.to_ascii_lowercase()).or_insert(column) == column).then_some(())?;
             }

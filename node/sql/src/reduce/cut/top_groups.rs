@@ -92,8 +92,7 @@ impl Splitter<'_, '_> {
     /// Adds the steps by which every store gets the groups of all. Returns the name of their table.
     fn give_groups(&mut self, groups: &Select, called: &str) -> Option<String> {
         let (given, _) = self.tables_to_send(groups).ok()?;
-        let inputs =
-            self.plan_inputs(statement(groups.clone()), &given, &|_, _| Some(self.known.division.to_all_stores()))?;
+        let inputs = self.plan_inputs(statement(groups.clone()), &given, None)?;
         if let Some(same) = find_same_query(self.steps.iter(), &inputs.query, Destination::Stores).cloned() {
             return Some(self.table_refs.add_given(same));
         }

@@ -58,7 +58,7 @@ impl<'a> LocalChecker<'a> {
         let query = plain_select(value.query())?;
         let (equal, outer) = (self.equal.len(), self.outer_columns.clone());
         let (clauses, own_copies) = (self.clauses.len(), self.own_copies);
-        let child = value.child.as_ref().and_then(|child| self.column(child));
+        let child = value.child.as_ref().and_then(|child| self.column_for(child));
         let child = child.filter(|child| self.any_equal(&[*child], &outer, &[]));
         let partitioning = self.rows(query)?;
         self.output(query)?;
@@ -71,7 +71,7 @@ impl<'a> LocalChecker<'a> {
             Some(partitioning) => {
                 let item = query.items.first();
                 let item = item.filter(|item| self.is_partitioning_column(item, partitioning));
-                let colocated_pair = child.and_then(|child| self.colocated_pair([child, self.column(item?)?]));
+                let colocated_pair = child.and_then(|child| self.colocated_pair([child, self.column_for(item?)?]));
                 if !(value.is_in() && may_be_null && colocated_pair.is_some()) {
                     return Err(format!("a subquery needs rows of {} from other partitions", partitioning.name));
                 }

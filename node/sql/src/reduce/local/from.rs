@@ -6,6 +6,7 @@ use super::types::simplified;
 use super::{LocalChecker, Partitioning, QueryOutput, kind};
 use crate::ast::{Expr, Join, JoinKind, Matching, Query, TableKind, TableRef, Visit};
 use crate::reduce::scope::{Column, Relation, Scope};
+use crate::reduce::shuffle_key::ShuffleKey;
 use crate::reduce::source::conditions;
 
 /// The maximum number of references to WITH clauses in one query. Each clause may use the one before it twice.
@@ -52,9 +53,11 @@ impl<'a> LocalChecker<'a> {
                     self.own_copies += usize::from(table.is_replicated() || placement.is_unordered);
                     return Ok(Joined::Replicated);
                 }
-                let own = || table.key();
-                let key = placement.exchanged.get(&lower).copied().or_else(own);
-                let column = key.map_or_else(|| self.new_column(None), |key| first + key);
+                let column = match placement.exchanged.get(&lower) {
+                    Some(ShuffleKey::Column(place)) => first + place,
+                    Some(ShuffleKey::Computed(key)) => self.add_computed(key, table, first),
+                    None => table.key().map_or_else(|| self.new_column(None), |key| first + key),
+                };
                 Ok(Joined::Partitioned(Partitioning {
                     columns: vec![column],
                     name: node.exposed_name().to_ascii_lowercase(),
@@ -133,9 +136,9 @@ impl<'a> LocalChecker<'a> {
         if matches!(node.kind, JoinKind::Right | JoinKind::Full) && !node.using.is_empty() {
             return Err(format!("it has a {} JOIN with USING", node.kind.word()));
         }
-        let first = relations.len();
+        let (first, first_computed) = (relations.len(), self.computed.len());
         let left = Box::new(self.from(&node.left, relations)?);
-        let middle = relations.len();
+        let (middle, middle_computed) = (relations.len(), self.computed.len());
         let right = Box::new(self.from(&node.right, relations)?);
         let mut both = Scope { relations: relations.split_off(first), ..Scope::default() };
         let mut on = Vec::new();
@@ -155,6 +158,13 @@ impl<'a> LocalChecker<'a> {
         }
         self.expressions(condition)?;
         relations.extend(self.scopes.pop().into_iter().flat_map(|scope| scope.relations));
+        // In a row without a match, an expression such as `coalesce(a, 0)` has a value that did not select the store.
+        match node.kind {
+            JoinKind::Inner if !is_asof => {}
+            JoinKind::Full => self.computed.truncate(first_computed),
+            JoinKind::Right => drop(self.computed.drain(first_computed..middle_computed)),
+            _ => self.computed.truncate(middle_computed),
+        }
 
         let joined = match node.kind {
             JoinKind::Inner if !is_asof => {

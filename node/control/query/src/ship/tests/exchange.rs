@@ -25,7 +25,7 @@ pub(super) fn cluster_with(bytes_of_u: u64, min_exchange_bytes: u64) -> Cluster 
 }
 
 /// The columns by which stores exchange the rows of each table.
-fn exchanged(cluster: &Cluster, sql: &str) -> Vec<String> {
+pub(super) fn exchanged(cluster: &Cluster, sql: &str) -> Vec<String> {
     let tables = cluster.reduction(sql).tables;
     let column = |sent: &raftduck_sql::Shipment| match sent.destination {
         Destination::Exchange { column } => {

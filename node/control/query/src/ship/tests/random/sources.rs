@@ -238,10 +238,23 @@ impl Generator {
                     ('d', 's') | ('s', 'd') | ('i', 'n') | ('f', 'i') => 1,
                     _ => 0,
                 };
-                let pair = format!("{}.{name} = {}.{with}", one.alias, other.alias);
+                let pair = [(format!("{}.{name}", one.alias), kind), (format!("{}.{with}", other.alias), of)];
                 pairs.extend(std::iter::repeat_n(pair, weight));
             }
         }
-        pairs.choose(&mut self.random).cloned()
+        let [one, other] = pairs.choose(&mut self.random).cloned()?.map(|(column, kind)| self.join_key(column, kind));
+        Some(format!("{one} = {other}"))
+    }
+
+    /// Mostly the column itself. Some of the expressions have a value for NULL.
+    fn join_key(&mut self, column: String, kind: char) -> String {
+        match (kind, self.below(16)) {
+            ('i', 0) => format!("({column} + 1)"),
+            ('i', 1) => format!("coalesce({column}, 2)"),
+            ('t', 0) => format!("lower({column})"),
+            ('t', 1) => format!("coalesce({column}, '')"),
+            ('s', 0..4) => format!("CAST({column} AS DATE)"),
+            _ => column,
+        }
     }
 }
