@@ -83,6 +83,11 @@ fn queries_with_results() -> Vec<(&'static str, Value, &'static str)> {
             json!([[0.0, 2997.5]]),
             "exchanges readings_given by shuffle_key: ",
         ),
+        (
+            "SELECT device + 1 AS next FROM readings EXCEPT SELECT device FROM readings",
+            json!([[40]]),
+            "exchanges readings_given by shuffle_key: ",
+        ),
         // All rows with the same key are in one partition, so each of its stores can answer alone.
         ("SELECT celsius FROM readings WHERE id = 7", json!([[2.0]]), "Local: "),
         ("SELECT r.id, note FROM readings r JOIN notes n ON r.id = n.id WHERE n.id = '6'", json!([[6, "seen"]]), "Local: "),

@@ -109,6 +109,8 @@ keywords! {
     enum SetOp {
         Union = "UNION",
         UnionByName = "UNION_BY_NAME",
+        Except = "EXCEPT",
+        Intersect = "INTERSECT",
     }
 
     enum Materialized {
@@ -218,6 +220,13 @@ impl Select {
             && self.group_mode == GroupMode::Standard
             && self.group_by.is_empty()
             && self.modifiers.is_empty()
+    }
+}
+
+impl SetOperation {
+    /// Whether it is an EXCEPT or INTERSECT, which returns only rows of its first part.
+    pub(crate) fn is_filter(&self) -> bool {
+        matches!(self.op, SetOp::Except | SetOp::Intersect)
     }
 }
 

@@ -17,6 +17,7 @@ mod ranges;
 mod remaining;
 mod reuse;
 mod second_stage;
+mod set_operations;
 mod set_order;
 mod sort;
 mod statistics;
@@ -102,6 +103,7 @@ const RESOLVING_PASSES: &[fn(&TableRefs<'_>, &mut Tree)] = &[filter_stored_group
 
 /// The last passes, which move queries to the stores and leave what reads their answers.
 const SPLITTING_PASSES: &[fn(&mut Splitter<'_, '_>, &mut Tree)] = &[
+    |splitter, tree| splitter.select_from_set_operations(tree),
     |splitter, tree| splitter.run_local_queries(tree),
     |splitter, tree| splitter.contain_large_tables(tree),
     |splitter, tree| splitter.exchange_large_tables(tree),

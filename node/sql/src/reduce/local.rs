@@ -8,6 +8,7 @@
 //!   columns of both. A replicated relation can be joined with any other.
 //! - An outer join and a correlated subquery need all rows that match a given row. So these rows have to be replicated,
 //!   or colocated with the given row.
+//! - EXCEPT and INTERSECT need all equal rows, so one column has to be a partitioning column in all partitioned parts.
 //! - If a relation is grouped by a partitioning column, each group is in one partition.
 //!
 //! A query is refused with the reason unless all of this can be proved.
@@ -16,8 +17,8 @@ mod aggregation;
 mod computed;
 mod expression;
 mod from;
+mod set_operation;
 mod types;
-mod union;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -249,7 +250,7 @@ impl<'a> LocalChecker<'a> {
     /// Checks an uncorrelated query whose result is used as a relation.
     fn answer(&mut self, query: &'a Query) -> Result<QueryOutput, String> {
         if let Query::SetOperation(set) = query {
-            return self.union(set);
+            return self.set_operation(set);
         }
         let query = plain_select(query)?;
         let around = (std::mem::take(&mut self.scopes), std::mem::take(&mut self.outer_columns));

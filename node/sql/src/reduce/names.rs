@@ -27,7 +27,7 @@ pub(super) fn result_names(
 pub(super) fn result_columns(
     table_refs: &TableRefs<'_>,
     describe: &mut Describe<'_>,
-    query: &Select,
+    query: &(impl Visit + Clone + Into<Query>),
 ) -> Option<Vec<Column>> {
     let mut alone = statement(query.clone());
     table_refs.for_stores(&mut alone, &BTreeMap::new());

@@ -15,6 +15,7 @@ mod pushdown;
 mod random;
 mod replicated;
 mod semi_joins;
+mod set_operations;
 mod shuffle_keys;
 mod sorts;
 mod spread;

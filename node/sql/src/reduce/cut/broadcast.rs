@@ -228,7 +228,7 @@ fn fewest_tables(
 fn with_counterparts(query: &Select, name: &str, table_refs: &[(u64, &String)]) -> BTreeSet<String> {
     let mut own = BTreeSet::from([name.to_owned()]);
     // Outer unions come first, so those within their parts see the counterparts.
-    for union in query.queries().filter_map(Query::as_set_operation) {
+    for union in query.queries().filter_map(Query::as_set_operation).filter(|set| !set.is_filter()) {
         let parts = union.parts.iter().map(|part| table_names_in(part).into_iter().collect());
         let (with, without): (Vec<BTreeSet<String>>, Vec<_>) = parts.partition(|part| !own.is_disjoint(part));
         for part in without.iter().filter(|_| !with.is_empty()) {

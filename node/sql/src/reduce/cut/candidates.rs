@@ -6,7 +6,7 @@ use raftduck_model::ColumnType;
 use raftduck_model::table::Table;
 
 use super::{Splitter, may_run};
-use crate::ast::{Expr, ExprKind, Select, TableRef, Visit};
+use crate::ast::{Expr, ExprKind, Query, Select, TableRef, Visit};
 use crate::node::{reference, select, statement, table};
 use crate::reduce::grouping::depends_on_argument_names;
 use crate::reduce::local::kind;
@@ -62,12 +62,15 @@ impl Splitter<'_, '_> {
         let named = values.into_iter().filter_map(|value| value.column_names().last());
         let using = query.relations().filter_map(TableRef::as_join).flat_map(|join| &join.using);
         let named: BTreeSet<String> = named.chain(using).map(|name| name.to_ascii_lowercase()).collect();
+        let mut sets = query.queries().filter_map(Query::as_set_operation);
+        let compares_all =
+            sets.any(|set| set.is_filter() && set.parts.iter().any(|part| part.items().has(Expr::is_star)));
+        let is_compared = |name: &str| compares_all || named.contains(&name.to_ascii_lowercase());
         let mut found = Vec::new();
         for name in BTreeSet::from_iter(table_names_in(query)) {
             let Some(table) = self.table_refs.table(&name) else { continue };
             let columns = table.columns.iter().enumerate();
-            let columns =
-                columns.filter(|(_, column)| fits(&column.kind) && named.contains(&column.name.to_ascii_lowercase()));
+            let columns = columns.filter(|(_, column)| fits(&column.kind) && is_compared(&column.name));
             found.extend(columns.take(MAX_COLUMNS).map(|(place, _)| (name.clone(), place, table)));
         }
         found

@@ -26,7 +26,7 @@ fn cluster() -> Cluster {
     cluster
 }
 
-fn assert_exchanged(cluster: &Cluster, sql: &str, keys: &[&str]) {
+pub(super) fn assert_exchanged(cluster: &Cluster, sql: &str, keys: &[&str]) {
     assert!(cluster.compare(sql).is_some(), "{sql}");
     assert_eq!(exchanged(cluster, sql), keys, "{sql}\n{:#?}", cluster.reduction(sql));
 }

@@ -5,6 +5,9 @@ use rand::seq::SliceRandom;
 use super::generator::Generator;
 use super::sources::{GROUPABLE, Sources, all, unambiguous, unique};
 
+const SET_OPERATIONS: &[&str] =
+    &["UNION ALL", "UNION ALL", "UNION ALL", "UNION", "INTERSECT", "INTERSECT ALL", "EXCEPT", "EXCEPT ALL"];
+
 /// What is defined about the order of a query's rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
@@ -224,7 +227,7 @@ impl Generator {
         }
         for _ in 0..self.one(&[1, 1, 1, 2]) {
             let part = self.query(true, Some(&kinds));
-            let how = self.one(&["UNION ALL", "UNION ALL", "UNION ALL", "UNION", "INTERSECT", "EXCEPT", "EXCEPT ALL"]);
+            let how = self.one(SET_OPERATIONS);
             sql = match part.order {
                 Order::None => format!("{sql} {how} {}", part.sql),
                 _ => format!("{sql} {how} ({})", part.sql),
