@@ -48,7 +48,7 @@ fn queries_with_results() -> Vec<(&'static str, Value, &'static str)> {
         (
             "PIVOT (SELECT device % 3 AS d, celsius FROM readings WHERE id < 10) ON d GROUP BY celsius ORDER BY celsius LIMIT 1",
             json!([[0.0, 1, 0, 1]]),
-            "celsius",
+            "ships answers: SELECT celsius AS key0",
         ),
         (
             "SELECT id, celsius FROM readings ORDER BY device DESC, id OFFSET 5998",

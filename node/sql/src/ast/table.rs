@@ -78,19 +78,26 @@ objects! {
 
     /// PIVOT or UNPIVOT.
     struct Pivot {
+        /// Empty in an UNPIVOT.
         aggregates: Vec<Expr> = "aggregates",
         column_aliases: Vec<String> = "column_name_alias",
+        /// If it is empty, the groups are all columns that the PIVOT does not read otherwise.
+        group_by: Vec<String> = "groups",
         columns: Vec<PivotColumn> = "pivots",
         source: TableRef = "source",
     }
 
     struct PivotColumn {
         entries: Vec<PivotEntry> = "entries",
+        /// What is compared with the entries.
+        values: Vec<Expr> = "pivot_expressions",
     }
 
     /// A value that becomes a column.
     struct PivotEntry {
         alias: String = "alias",
+        /// A row if there are several values. None if it is written as a bare name.
+        value: Option<Expr> = "star_expr",
     }
 
     /// DESCRIBE, SUMMARIZE or SHOW.

@@ -13,6 +13,7 @@ mod divide;
 mod duplicates;
 mod exchange;
 mod inputs;
+mod pivots;
 mod ranges;
 mod remaining;
 mod reuse;
@@ -119,6 +120,7 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
         return None;
     }
     SIMPLIFYING_PASSES.iter().for_each(|pass| pass(&mut tree));
+    pivots::group_pivots(&mut tree, known.catalog, describe);
     let table_refs = TableRefs::assign_names(&mut tree, known.catalog)?;
     RESOLVING_PASSES.iter().for_each(|pass| pass(&table_refs, &mut tree));
     if known.min_exchange_bytes.is_some() && known.division.exchanges_groups(&tree) {

@@ -41,7 +41,7 @@ pub(super) fn is_accepted(tree: &Tree, catalog: &Meta, describe: &mut Describe<'
 }
 
 /// The tables of the catalog that a statement reads.
-fn tables_of(tree: &Tree, catalog: &Meta) -> Vec<Table> {
+pub(super) fn tables_of(tree: &Tree, catalog: &Meta) -> Vec<Table> {
     let read = table_names_in(tree);
     catalog
         .tables

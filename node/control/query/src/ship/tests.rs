@@ -10,6 +10,7 @@ mod json;
 mod limits;
 mod lists;
 mod names;
+mod pivots;
 mod plans;
 mod pushdown;
 mod random;

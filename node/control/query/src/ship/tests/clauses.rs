@@ -160,7 +160,7 @@ fn nested_clauses_take_no_exponential_time() {
 #[test]
 fn a_statement_whose_tables_are_sent_as_they_are_has_a_reason() {
     for (sql, expected) in [
-        ("PIVOT t ON a IN (1, 2) USING count(*)", "it has a PIVOT or UNPIVOT"),
+        ("UNPIVOT t ON k, a", "it has a PIVOT or UNPIVOT"),
         ("SUMMARIZE t", "it has a SUMMARIZE or DESCRIBE"),
         ("WITH t AS (SELECT a FROM t) SELECT 1 FROM t, t AS x", "its WITH clause \"t\" has the name of a table"),
         (

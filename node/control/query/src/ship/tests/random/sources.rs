@@ -20,6 +20,10 @@ const OTHERS: &[(&str, &[(&str, char)])] = &[
         "(PIVOT (SELECT customer, kind, seq FROM event) ON kind IN ('new', 'old') USING sum(seq) GROUP BY customer)",
         &[("customer", 'i'), ("new", 'i'), ("old", 'i')],
     ),
+    (
+        "(PIVOT (SELECT id, part % 3 AS rest, line FROM item) ON rest IN (1 AS one, NULL AS other) USING count(DISTINCT line))",
+        &[("id", 'i'), ("one", 'i'), ("other", 'i')],
+    ),
 ];
 
 #[rustfmt::skip]
