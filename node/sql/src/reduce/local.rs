@@ -345,6 +345,9 @@ impl<'a> LocalChecker<'a> {
         if query.items.iter().any(|item| may_unnest_struct(item, self.scopes.last(), &self.lists)) {
             return Err("a part of it takes a value apart into columns".to_owned());
         }
+        if query.items.iter().any(Expr::is_star) && query.from.as_join().is_some_and(from::merges_columns) {
+            return Err("a part of it selects * from a RIGHT or FULL JOIN with USING".to_owned());
+        }
         for item in &query.items {
             let name = item.item_name().to_ascii_lowercase();
             let scope = self.scopes.last();

@@ -24,6 +24,7 @@ mod texts;
 mod top_groups;
 mod top_per_group;
 mod unions;
+mod using;
 
 use std::collections::BTreeMap;
 

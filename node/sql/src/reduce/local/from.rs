@@ -29,6 +29,13 @@ pub(super) enum Joined {
     },
 }
 
+/// Whether a join is or contains a RIGHT or FULL JOIN with USING. A column of that has the position of the left side's
+/// column, but may have the value of the right side's.
+pub(super) fn merges_columns(join: &Join) -> bool {
+    matches!(join.kind, JoinKind::Right | JoinKind::Full) && !join.using.is_empty()
+        || join.sides().into_iter().filter_map(TableRef::as_join).any(merges_columns)
+}
+
 impl<'a> LocalChecker<'a> {
     /// Checks a FROM clause, and adds its relations to `relations`.
     pub(super) fn from(&mut self, node: &'a TableRef, relations: &mut Vec<Relation>) -> Result<Joined, String> {
@@ -132,22 +139,24 @@ impl<'a> LocalChecker<'a> {
                 other => format!("it has a {} JOIN", other.word()),
             });
         }
-        // The merged column has the position of the left side's column, but may have the value of the right side's.
-        if matches!(node.kind, JoinKind::Right | JoinKind::Full) && !node.using.is_empty() {
-            return Err(format!("it has a {} JOIN with USING", node.kind.word()));
-        }
         let (first, first_computed) = (relations.len(), self.computed.len());
         let left = Box::new(self.from(&node.left, relations)?);
         let (middle, middle_computed) = (relations.len(), self.computed.len());
         let right = Box::new(self.from(&node.right, relations)?);
         let mut both = Scope { relations: relations.split_off(first), ..Scope::default() };
-        let mut on = Vec::new();
+        let (mut on, mut merged) = (Vec::new(), Vec::new());
         // An ASOF JOIN compares the last column of USING with `>=`.
         let equal = node.using.len().saturating_sub(usize::from(is_asof));
         for (place, (name, joined)) in both.join_using(node, middle - first).into_iter().enumerate() {
             let joined =
                 joined.ok_or_else(|| format!("it joins by {name}, which is not exactly one column on each side"))?;
             on.extend(self.colocated_pair(joined).filter(|_| place < equal));
+            if merges_columns(node) {
+                let kind = self.common_kind(&both, &name)?;
+                if node.kind == JoinKind::Full {
+                    merged.push((Column { name, id: self.new_column(kind), unqualified: true }, joined));
+                }
+            }
         }
         self.scopes.push(both);
         let condition = &node.condition;
@@ -171,7 +180,12 @@ impl<'a> LocalChecker<'a> {
                 self.equal.extend(on);
                 Joined::Inner(left, right)
             }
-            JoinKind::Full => self.full_join([&left, &right], &on)?,
+            JoinKind::Full => {
+                let joined = self.full_join([&left, &right], &on, &merged)?;
+                let columns = merged.into_iter().map(|(column, _)| column).collect();
+                relations.push(Relation { alias: String::new(), columns, open: false });
+                joined
+            }
             JoinKind::Right => Joined::Outer { rows: right, others: left, on },
             JoinKind::Inner | JoinKind::Left => Joined::Outer { rows: left, others: right, on },
             _ => {
@@ -187,13 +201,33 @@ impl<'a> LocalChecker<'a> {
         Ok(joined)
     }
 
-    /// Both sides have to be colocated, since every store would add the unmatched rows of a replicated one. No column
-    /// determines the partition of the result: each is NULL in rows of all partitions.
-    fn full_join(&mut self, sides: [&Joined; 2], on: &[(usize, usize)]) -> Result<Joined, String> {
+    /// The [`kind`] of all columns with this name. USING may merge any of them, and then casts them to one type.
+    fn common_kind(&self, scope: &Scope, name: &str) -> Result<Option<ColumnType>, String> {
+        let columns =
+            scope.relations.iter().flat_map(|relation| &relation.columns).filter(|column| column.name == name);
+        let mut kinds = columns.map(|column| self.kinds.get(column.id).cloned().flatten());
+        let first = kinds.next().flatten();
+        if kinds.all(|other| other == first) { Ok(first) } else { Err(format!("its columns {name} differ in type")) }
+    }
+
+    /// Both sides have to be colocated, since every store would add the unmatched rows of a replicated one. No column of
+    /// a side determines the partition of the result: each is NULL in rows of all partitions. But one that USING has
+    /// `merged` from two partitioning columns does.
+    fn full_join(
+        &mut self,
+        sides: [&Joined; 2],
+        on: &[(usize, usize)],
+        merged: &[(Column, [usize; 2])],
+    ) -> Result<Joined, String> {
         let [left, right] = sides.map(|side| self.colocated(self.partitionings(side)?));
         match left?.zip(right?) {
             Some((left, right)) if self.any_equal(&left.columns, &right.columns, on) => {
-                Ok(Joined::Partitioned(Partitioning { columns: vec![self.new_column(None)], ..left }))
+                let mut columns = vec![self.new_column(None)];
+                let keys = merged.iter().filter(|(_, [one, other])| {
+                    self.any_equal(&[*one], &left.columns, &[]) && self.any_equal(&[*other], &right.columns, &[])
+                });
+                columns.extend(keys.map(|(column, _)| column.id));
+                Ok(Joined::Partitioned(Partitioning { columns, ..left }))
             }
             _ => Err("it has a FULL JOIN that is not on partition keys".to_owned()),
         }

@@ -78,7 +78,7 @@ fn stores_run_a_full_join_only_if_each_has_all_matches_of_its_rows() {
         ("t FULL JOIN u ON t.a = u.k", false),
         ("t FULL JOIN u ON t.a = u.k WHERE t.k = u.a OR t.k IS NULL", false),
         ("t FULL JOIN (VALUES (1), (-1)) AS u(a) ON t.k = u.a", false),
-        ("t FULL JOIN (SELECT a AS k, a FROM u) AS u USING (k)", false),
+        ("t FULL JOIN (SELECT a AS k, a FROM u) AS u USING (k)", true),
     ] {
         // The group NULL has rows on all stores.
         for key in ["t.k", "u.a"] {

@@ -24,6 +24,10 @@ const OTHERS: &[(&str, &[(&str, char)])] = &[
         "(PIVOT (SELECT id, part % 3 AS rest, line FROM item) ON rest IN (1 AS one, NULL AS other) USING count(DISTINCT line))",
         &[("id", 'i'), ("one", 'i'), ("other", 'i')],
     ),
+    (
+        "(SELECT id, o.id AS ordered, line FROM orders o FULL JOIN item USING (id))",
+        &[("id", 'i'), ("ordered", 'i'), ("line", 'i')],
+    ),
 ];
 
 #[rustfmt::skip]
