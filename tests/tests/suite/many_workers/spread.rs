@@ -106,3 +106,27 @@ async fn the_fewest_stores_send_a_broadcast_table_and_all_see_its_changes() -> R
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn statistics_choose_a_shuffle_for_the_first_run() -> Result<()> {
+    let config = ClusterConfig { workers: 5, control_flags: &["--spread-from=0B"], ..ClusterConfig::default() };
+    let (_cluster, client) = Cluster::start_with(config).await?.with_client()?;
+    client.ddl("CREATE TABLE visits (id BIGINT, page BIGINT, kind INTEGER) PARTITIONED BY (id)").await?;
+    let insert = "INSERT INTO visits SELECT i, i // 2, i % 4 FROM range(400000) r(i)";
+    client.insert_sql(&SqlRequest::new(insert), None).await?;
+    let top =
+        |key: &str| format!("SELECT {key}, count(*) AS n FROM visits GROUP BY {key} ORDER BY n DESC, {key} LIMIT 1");
+    // A plain EXPLAIN runs nothing, so the gateway has no earlier run to learn from.
+    let plan = async |key: &str| {
+        let plan = client.query(&SqlRequest::new(format!("EXPLAIN {}", top(key)))).await.ok()?;
+        Some(json!(plan.rows).to_string())
+    };
+    wait::until("the gateway has the table's statistics", TIMEOUT, async || {
+        plan("page").await.filter(|plan| plan.contains("exchanges groups by key0")).map(drop)
+    })
+    .await?;
+    let few = plan("kind").await.context("EXPLAIN failed")?;
+    ensure!(few.contains("ships answers") && !few.contains("exchanges"), "{few}");
+    expect(&client, &top("page"), json!([[0, 2]])).await
+}
