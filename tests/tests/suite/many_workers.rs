@@ -48,7 +48,7 @@ fn queries_with_results() -> Vec<(&'static str, Value, &'static str)> {
         (
             "PIVOT (SELECT device % 3 AS d, celsius FROM readings WHERE id < 10) ON d GROUP BY celsius ORDER BY celsius LIMIT 1",
             json!([[0.0, 1, 0, 1]]),
-            "celsius",
+            "ships answers: SELECT celsius AS key0",
         ),
         (
             "SELECT id, celsius FROM readings ORDER BY device DESC, id OFFSET 5998",
@@ -72,6 +72,21 @@ fn queries_with_results() -> Vec<(&'static str, Value, &'static str)> {
              ORDER BY device LIMIT 1",
             json!([[0, "device 0", 2980.0]]),
             "exchanges devices_given by id: ",
+        ),
+        (
+            "SELECT device // 2 AS pair, median(id) FROM readings GROUP BY pair ORDER BY pair LIMIT 2",
+            json!([[0, 2980.5], [1, 2982.5]]),
+            "exchanges readings_given by shuffle_key: ",
+        ),
+        (
+            "SELECT celsius, median(id) FROM readings GROUP BY celsius ORDER BY celsius LIMIT 1",
+            json!([[0.0, 2997.5]]),
+            "exchanges readings_given by shuffle_key: ",
+        ),
+        (
+            "SELECT device + 1 AS next FROM readings EXCEPT SELECT device FROM readings",
+            json!([[40]]),
+            "exchanges readings_given by shuffle_key: ",
         ),
         // All rows with the same key are in one partition, so each of its stores can answer alone.
         ("SELECT celsius FROM readings WHERE id = 7", json!([[2.0]]), "Local: "),

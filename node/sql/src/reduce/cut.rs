@@ -6,16 +6,19 @@
 //! that the statement can need ([`remaining`]).
 
 mod broadcast;
+mod candidates;
 mod common;
 mod contained;
 mod divide;
 mod duplicates;
 mod exchange;
 mod inputs;
+mod pivots;
 mod ranges;
 mod remaining;
 mod reuse;
 mod second_stage;
+mod set_operations;
 mod set_order;
 mod sort;
 mod statistics;
@@ -101,6 +104,7 @@ const RESOLVING_PASSES: &[fn(&TableRefs<'_>, &mut Tree)] = &[filter_stored_group
 
 /// The last passes, which move queries to the stores and leave what reads their answers.
 const SPLITTING_PASSES: &[fn(&mut Splitter<'_, '_>, &mut Tree)] = &[
+    |splitter, tree| splitter.select_from_set_operations(tree),
     |splitter, tree| splitter.run_local_queries(tree),
     |splitter, tree| splitter.contain_large_tables(tree),
     |splitter, tree| splitter.exchange_large_tables(tree),
@@ -116,6 +120,7 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
         return None;
     }
     SIMPLIFYING_PASSES.iter().for_each(|pass| pass(&mut tree));
+    pivots::group_pivots(&mut tree, known.catalog, describe);
     let table_refs = TableRefs::assign_names(&mut tree, known.catalog)?;
     RESOLVING_PASSES.iter().for_each(|pass| pass(&table_refs, &mut tree));
     if known.min_exchange_bytes.is_some() && known.division.exchanges_groups(&tree) {
@@ -279,7 +284,7 @@ impl<'a, 'b> Splitter<'a, 'b> {
         let partial = stores.query().as_select().filter(|_| !local_query.is_whole);
         let estimate = partial.and_then(|partial| self.estimate_groups(partial)).unwrap_or_default();
         let keys = partial.map(|partial| self.distinct_keys(partial)).unwrap_or_default();
-        let inputs = self.plan_inputs(stores, given, &|_, _| Some(self.known.division.to_all_stores())).ok_or(None)?;
+        let inputs = self.plan_inputs(stores, given, None).ok_or(None)?;
         let reads = self.own_tables(query, &inputs);
         let rest = self.add_answers(&answers, inputs, reads, rest)?;
         self.gathered_groups = self.gathered_groups.max(estimate);

@@ -27,7 +27,7 @@ pub(super) fn result_names(
 pub(super) fn result_columns(
     table_refs: &TableRefs<'_>,
     describe: &mut Describe<'_>,
-    query: &Select,
+    query: &(impl Visit + Clone + Into<Query>),
 ) -> Option<Vec<Column>> {
     let mut alone = statement(query.clone());
     table_refs.for_stores(&mut alone, &BTreeMap::new());
@@ -41,7 +41,7 @@ pub(super) fn is_accepted(tree: &Tree, catalog: &Meta, describe: &mut Describe<'
 }
 
 /// The tables of the catalog that a statement reads.
-fn tables_of(tree: &Tree, catalog: &Meta) -> Vec<Table> {
+pub(super) fn tables_of(tree: &Tree, catalog: &Meta) -> Vec<Table> {
     let read = table_names_in(tree);
     catalog
         .tables

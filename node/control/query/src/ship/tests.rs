@@ -10,17 +10,21 @@ mod json;
 mod limits;
 mod lists;
 mod names;
+mod pivots;
 mod plans;
 mod pushdown;
 mod random;
 mod replicated;
 mod semi_joins;
+mod set_operations;
+mod shuffle_keys;
 mod sorts;
 mod spread;
 mod texts;
 mod top_groups;
 mod top_per_group;
 mod unions;
+mod using;
 
 use std::collections::BTreeMap;
 
