@@ -7,7 +7,6 @@ use raftduck_cluster::catalog;
 use raftduck_cluster::control::Control;
 use raftduck_legacy::WritePath;
 use raftduck_maintenance::views;
-use raftduck_model::access::AccessError;
 use raftduck_model::catalog::Definition;
 use raftduck_query::{
     Execution, StatementError, StatementOutcome, StatementRequest, Statements, offset_of, required_role, show,
@@ -19,10 +18,12 @@ use raftduck_sql::head::{CatalogStatement, CopyStatement};
 use raftduck_sql::{Insert, ParsedStatement};
 use raftduck_wire::http::Consistency;
 use raftduck_write::computed::next_values::select_next_values;
+use raftduck_write::dml::explain::check_unguarded;
 use raftduck_write::{alter, ddl, definition};
 use tokio::time::timeout_at;
 
 mod describe;
+mod explain;
 
 pub use describe::Description;
 pub(crate) use describe::describe;
@@ -104,6 +105,7 @@ async fn run_with_current_catalog(work: Execution<'_>) -> Result<StatementOutcom
         | ParsedStatement::CreateMaterializedView(_)
         | ParsedStatement::Refresh { .. }
         | ParsedStatement::WithWrites(_)
+        | ParsedStatement::ExplainWrite(_)
         | ParsedStatement::Truncate { .. }
         | ParsedStatement::Copy(_)
         | ParsedStatement::InsertValues(Insert { columns: None, .. })
@@ -127,11 +129,12 @@ async fn run_with_current_catalog(work: Execution<'_>) -> Result<StatementOutcom
 
 /// Waits for the statement's table, and then runs it with the catalog that this gateway has.
 async fn attempt(work: Execution<'_>) -> Result<StatementOutcome, StatementError> {
-    let asked = match &*work.asked.head {
+    let asked = match work.asked.head.executed() {
         // These write nothing, or to tables that they make in several steps.
         ParsedStatement::Select { .. }
         | ParsedStatement::ShowTables { .. }
         | ParsedStatement::Describe { .. }
+        | ParsedStatement::ExplainWrite(_)
         | ParsedStatement::Copy(CopyStatement::To { .. })
         | ParsedStatement::CreateTableAs(_)
         | ParsedStatement::CreateMaterializedView(_)
@@ -172,16 +175,13 @@ async fn dispatch(work: Execution<'_>) -> Result<StatementOutcome, StatementErro
         | ParsedStatement::WithWrites(_)
         | ParsedStatement::Truncate { .. }
         | ParsedStatement::Change(_) => WritePath::of(control).run(work).await,
+        ParsedStatement::ExplainWrite(head) => Box::pin(explain::run(work, &head)).await.map(StatementOutcome::Answer),
         ParsedStatement::Select { text, explain } => {
             let text = if explain.is_none() { Box::pin(select_next_values(work, text)).await? } else { text };
             let expanded = work.expand_pivots(&text).await?;
             let query = expanded.text().unwrap_or(&text);
-            if explain.is_some()
-                && Box::pin(work.parse(query, &control.view().meta)).await.is_ok_and(|it| it.is_guarded())
-            {
-                return Err(
-                    AccessError::Denied("to use EXPLAIN: the plan would show rows that are hidden".to_owned()).into()
-                );
+            if explain.is_some() {
+                check_unguarded(work, query, &control.view().meta).await?;
             }
             let answer = timeout_at(asked.deadline, work.select_for_client(query, explain)).await;
             let answer = answer.unwrap_or_else(|_| Err(asked.timeout_error()));
@@ -222,6 +222,24 @@ mod tests {
             assert_eq!(problem.code(), Code::NotReady, "{consistency:?}");
             assert!(problem.body().hint.as_ref().unwrap().contains("`raftduck bootstrap`"), "{problem:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_explained_write_is_checked_and_counts_as_no_write() {
+        let control = catalog::testkit::behind(table(vec![column("k", ColumnType::BigInt)])).await;
+        let statements = Statements::default();
+        for (sql, is_valid) in [
+            ("EXPLAIN INSERT INTO t (k) SELECT 1", true),
+            ("EXPLAIN INSERT INTO t VALUES (1), (2)", true),
+            ("EXPLAIN INSERT INTO t VALUES (1, 2)", false),
+            ("EXPLAIN INSERT INTO t (missing) SELECT 1", false),
+        ] {
+            let asked = request_with(sql, Options::default(), call());
+            assert_eq!(run(&control, &statements, &asked).await.is_ok(), is_valid, "{sql}");
+        }
+        let told = control.metrics.text(&control.view(), 0).unwrap();
+        let counted: Vec<_> = told.lines().filter(|line| line.starts_with("raftduck_statements_total{")).collect();
+        assert_eq!(counted, [r#"raftduck_statements_total{plan="explain"} 2"#]);
     }
 
     #[tokio::test]

@@ -20,6 +20,7 @@ mod create;
 mod create_object;
 mod definition;
 mod drop;
+mod explain;
 mod insert;
 mod locking;
 mod materialized;
@@ -35,6 +36,7 @@ mod with;
 
 pub use conflict::{Conflict, ConflictAction};
 pub use copy::{CopyStatement, Files};
+pub use explain::{Explain, ExplainWrite, explained_write_offset};
 pub use materialized::{CreateMaterializedView, RefreshOption};
 pub use merge::{Match, Merge, MergeAction, MergeClause, MergeValues};
 
@@ -105,19 +107,12 @@ pub enum ParsedStatement {
     InsertValues(Insert),
     Copy(CopyStatement),
     WithWrites(WithWrites),
+    ExplainWrite(ExplainWrite),
     /// A TRUNCATE that is more than one [`Change`].
     Truncate {
         tables: Vec<ObjectName>,
         restarts_identity: bool,
     },
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Explain {
-    /// EXPLAIN: how the query would run.
-    Plan,
-    /// EXPLAIN ANALYZE: runs the query and measures its parts.
-    Analyze,
 }
 
 /// How a new table's rows are distributed.

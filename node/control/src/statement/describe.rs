@@ -7,7 +7,7 @@ use raftduck_query::{Execution, Statement, StatementError, StatementOutcome, Sta
 use raftduck_sql::{Param, Params, ParsedStatement};
 use raftduck_write::dml::returning;
 
-use super::attempt;
+use super::{attempt, explain};
 
 #[derive(Clone, Debug)]
 pub struct Description {
@@ -34,6 +34,9 @@ pub(crate) async fn describe(
                 Box::pin(Execution { asked, ..work }.infer_parameters(&mut parameters)).await?;
             }
         }
+        if let ParsedStatement::ExplainWrite(head) = &*asked.head {
+            return Ok(Description { parameters, schema: Some(explain::schema(work, head)?) });
+        }
         let asked = parts.last().unwrap_or(asked);
         if !statement.returns_rows() {
             return Ok(Description { parameters, schema: None });
@@ -58,8 +61,13 @@ pub(crate) async fn describe(
 
 /// The statements that run for one. The last has its result.
 fn parts(asked: &StatementRequest) -> Result<Vec<StatementRequest>, StatementError> {
-    let ParsedStatement::WithWrites(head) = &*asked.head else { return Ok(vec![asked.clone()]) };
-    (0..=head.shapes.len()).map(|done| asked.for_statement(head.next(&asked.sql, &head.shapes[..done]))).collect()
+    match &*asked.head {
+        ParsedStatement::WithWrites(head) => (0..=head.shapes.len())
+            .map(|done| asked.for_statement(head.next(&asked.sql, &head.shapes[..done])))
+            .collect(),
+        ParsedStatement::ExplainWrite(head) => Ok(vec![explain::write_of(asked, head)]),
+        _ => Ok(vec![asked.clone()]),
+    }
 }
 
 async fn result_schema(work: Execution<'_>) -> Result<Option<SchemaRef>, StatementError> {

@@ -7,6 +7,7 @@ pub mod columns;
 pub mod copy;
 pub mod create_table_as;
 pub(crate) mod deleters;
+pub mod explain;
 pub mod for_update;
 pub mod found;
 pub mod insert;
@@ -105,11 +106,7 @@ async fn change(work: Execution<'_>, head: &Change) -> Result<StatementOutcome, 
         // Otherwise two reloads could each keep the other's rows.
         ddl::lock(work, std::slice::from_ref(&head.table)).await?;
     }
-    let view = with_named_tables(&work.view_for(&asked.sql), &asked.sql);
-    let table = Arc::new(work.target(&view.meta, &head.table)?.clone());
-    let set: Vec<_> = head.set.iter().flatten().map(|(column, _)| column.clone()).collect();
-    columns::positions(&table, Some(&set))?;
-    change::search::check_names(&asked.sql)?;
+    let (view, table) = changed_table(work, head)?;
     let written = WriteStatement::new(work, &table).run(Source::Change(head, &view)).await;
     let (mut done, returning) = written.map_err(|error| without_hidden_values(work, &table, error))?;
     if head.is_truncate && asked.snapshot != Snapshot::Newest {
@@ -124,4 +121,15 @@ async fn change(work: Execution<'_>, head: &Change) -> Result<StatementOutcome, 
     asked.record_plan(control, if deletes { "delete" } else { "update" });
     let written = asked.rows_answer(&table, done.rows, done.is_duplicate);
     returning.finish(work, RowsAnswer { change: Some(head.tag().to_owned()), ..written }).await
+}
+
+/// The cluster with the tables that the statement names, and the one that it changes.
+fn changed_table(work: Execution<'_>, head: &Change) -> Result<(ClusterView, Arc<Table>), StatementError> {
+    let asked = work.asked;
+    let view = with_named_tables(&work.view_for(&asked.sql), &asked.sql);
+    let table = Arc::new(work.target(&view.meta, &head.table)?.clone());
+    let set: Vec<_> = head.set.iter().flatten().map(|(column, _)| column.clone()).collect();
+    columns::positions(&table, Some(&set))?;
+    change::search::check_names(&asked.sql)?;
+    Ok((view, table))
 }

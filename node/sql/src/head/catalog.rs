@@ -162,6 +162,7 @@ impl ParsedStatement {
             Self::Catalog(Drop { .. } | Rename { .. } | Comment { .. } | CreateIndex { .. } | DropIndex { .. })
             | Self::Catalog(AlterView { .. })
             | Self::AlterTable(_) => true,
+            Self::ExplainWrite(head) => head.write.may_define_temporary(),
             _ => false,
         }
     }

@@ -1,7 +1,7 @@
 //! Recognises a statement by its first words, and passes it to the parser for its kind.
 
 use super::parser::Parser;
-use super::{Explain, HeadError, ParsedStatement};
+use super::{HeadError, ParsedStatement};
 
 /// First words of unsupported statements, with advice on what to do instead.
 const REFUSED: &[(&str, &str)] = &[
@@ -18,36 +18,9 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 impl Parser<'_> {
-    /// Of PostgreSQL's options, only ANALYZE changes what is shown.
-    fn explain_options(&mut self) -> Result<Explain, HeadError> {
-        const SWITCHES: [&str; 8] = ["BUFFERS", "COSTS", "MEMORY", "SETTINGS", "SUMMARY", "TIMING", "VERBOSE", "WAL"];
-        let mut analyzes = self.take("ANALYZE");
-        if !self.take("VERBOSE") && !self.is_query() && self.take_symbol('(') {
-            let options = self.comma_separated(|it| {
-                let is_analyze = it.take("ANALYZE");
-                if !is_analyze && !it.take_phrase("FORMAT TEXT") && !SWITCHES.iter().any(|word| it.take(word)) {
-                    return Err(it.refuse("this option of EXPLAIN", "a plan is always text: leave the option out"));
-                }
-                let value =
-                    it.text_until("a value", |it| it.take_symbol(',') || it.take_symbol(')')).unwrap_or_default();
-                Ok(is_analyze && !["false", "off", "0"].iter().any(|off| value.eq_ignore_ascii_case(off)))
-            })?;
-            self.expect_symbol(')', "',' or ')'")?;
-            analyzes |= options.contains(&true);
-        }
-        Ok(if analyzes { Explain::Analyze } else { Explain::Plan })
-    }
-
     pub(super) fn statement(mut self) -> Result<ParsedStatement, HeadError> {
         if self.take("EXPLAIN") {
-            const ADVICE: &str =
-                "EXPLAIN <query> names the plan, EXPLAIN ANALYZE <query> runs it and measures its parts";
-            let explain = self.explain_options()?;
-            return if self.with_before_change().is_none() && self.is_query() {
-                Ok(ParsedStatement::Select { text: self.rest(), explain: Some(explain) })
-            } else {
-                Err(self.refuse("EXPLAIN of anything but a query", ADVICE))
-            };
+            return self.explain();
         }
         if let Some(statement) = self.access()? {
             return Ok(statement);

@@ -7,7 +7,7 @@ use super::{AccessStep, CatalogStatement, Commented, CopyStatement, ParsedStatem
 impl ParsedStatement {
     /// The table whose rows it writes beside other writers.
     pub fn written_table(&self) -> Option<&ObjectName> {
-        match self {
+        match self.executed() {
             Self::InsertValues(head) | Self::InsertSelect(head) => Some(&head.table),
             Self::Copy(CopyStatement::From { table, .. }) => Some(table),
             Self::Change(head) if !head.is_truncate => Some(&head.table),
@@ -18,7 +18,7 @@ impl ParsedStatement {
     /// The table that it needs for itself, and whose definition decides what it does. Statements that only go by names
     /// wait when they change the catalog.
     pub fn locked_table(&self) -> Option<&ObjectName> {
-        match self {
+        match self.executed() {
             Self::Change(head) if head.is_truncate => Some(&head.table),
             Self::AlterTable(head) => Some(&head.table),
             Self::AlterOptions { table, .. }

@@ -7,7 +7,7 @@ use arrow::array::AsArray;
 use arrow::datatypes::Int64Type;
 use raftduck_model::Table;
 use raftduck_model::access::Privileges;
-use raftduck_model::catalog::{ObjectKind, ObjectName};
+use raftduck_model::catalog::{Catalog, Object, ObjectKind, ObjectName};
 use raftduck_query::{Execution, StatementError, sequences};
 use raftduck_sql::expression::{Volatile, replace, select_of_sequences, sequence_calls};
 use raftduck_sql::token::tokens;
@@ -39,9 +39,7 @@ pub(crate) async fn with_next_values(
     let (meta, path) = (work.control.view().meta.clone(), work.search_path());
     let mut by_sequence = BTreeMap::new();
     for (place, name) in calls {
-        let (sequence, _) = sequences::find(&meta, &name, &path)?;
-        let authorize = |needed| work.asked.call.authorize_change(&meta, ObjectKind::Sequence, &sequence.name, needed);
-        authorize(Privileges::UPDATE).or_else(|_| authorize(Privileges::USAGE))?;
+        let sequence = usable(work, &meta, &name)?;
         by_sequence.entry(sequence.id).or_insert((Volatile::NextValue(name), Vec::new())).1.push(place);
     }
     let mut edits = Vec::new();
@@ -51,4 +49,22 @@ pub(crate) async fn with_next_values(
         edits.extend(places.into_iter().zip(values.map(|value| format!("CAST({value} AS BIGINT)"))));
     }
     Ok(replace(sql, edits))
+}
+
+/// Checks the calls of `nextval`, and replaces them by a constant. No sequence advances.
+pub(crate) fn without_next_values(work: Execution<'_>, sql: &str) -> Result<String, StatementError> {
+    let (meta, mut edits) = (work.control.view().meta.clone(), Vec::new());
+    for (place, name) in sequence_calls(sql) {
+        usable(work, &meta, &name)?;
+        edits.push((place, "CAST(1 AS BIGINT)".to_owned()));
+    }
+    Ok(replace(sql, edits))
+}
+
+/// The sequence of this name, if the caller may advance it.
+fn usable<'a>(work: Execution<'_>, catalog: &'a Catalog, name: &ObjectName) -> Result<&'a Object, StatementError> {
+    let (sequence, _) = sequences::find(catalog, name, &work.search_path())?;
+    let authorize = |needed| work.asked.call.authorize_change(catalog, ObjectKind::Sequence, &sequence.name, needed);
+    authorize(Privileges::UPDATE).or_else(|_| authorize(Privileges::USAGE))?;
+    Ok(sequence)
 }

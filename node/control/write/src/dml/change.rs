@@ -151,10 +151,7 @@ impl Change<'_> {
     /// The query ends before the first write, since an open one keeps stores from freeing the memory of deleted rows.
     async fn attempt_large(&mut self) -> Result<Option<Conflict>, StatementError> {
         let work = self.search.work;
-        // A span would include the rows that policies hide.
-        let deletes_freely = self.search.deletes() && !self.search.permit.is_restricted();
-        let may_span = self.keeps_progress && deletes_freely && work.asked.snapshot == Snapshot::Newest;
-        if may_span && self.delete_spans().await? {
+        if self.search.may_delete_spans(self.keeps_progress) && self.delete_spans().await? {
             return Ok(None);
         }
         let mut sql = self.search.query(self.not_own(), false).await?;

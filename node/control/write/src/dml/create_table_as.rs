@@ -164,32 +164,8 @@ impl InsertSelect<'_> {
             self.work.authorize_owner(ObjectKind::Table, full, Access::check_drop)?;
             ddl::apply(self.work, vec![CatalogOp::Lock { table: full.clone() }], "LOCK TABLE").await?;
         }
-        let mut found = self.known_columns().await?;
-        if head.aliases.len() > found.len() {
-            return Err(StatementError::statement("the table names more columns than its query has"));
-        }
-        found.iter_mut().zip(&head.aliases).for_each(|((name, _), alias)| name.clone_from(alias));
-        for (name, kind) in &mut found {
-            // Later divisions go by these types: a sum of integers is one, and a year is not.
-            match (asked.column_types.get(&name.to_ascii_lowercase()).copied(), kind.as_str()) {
-                (Some("bigint"), "HUGEINT") => *kind = "BIGINT".to_owned(),
-                (Some("numeric"), "BIGINT") => *kind = "DECIMAL(19,0)".to_owned(),
-                _ => {}
-            }
-        }
-        // In another zone than UTC, a cast to TIMESTAMP would store the local time.
-        let keeps_zones = asked.call.settings.time_zone() != "UTC" || self.reads_time_zones().await?;
-        let mut columns = table_columns(found, keeps_zones)?;
-        for column in &mut columns {
-            column.declared.type_name =
-                definition::is_jsonb(self.work, &column.name, &column.kind.to_string()).then(|| "jsonb".to_owned());
-        }
-        let key = ddl::partition_key(control, &head.placement, &columns)?;
-        let positions: Vec<usize> = (0..columns.len()).collect();
-        let QualifiedName { schema, name } = full.clone();
-        let (version, distribution) = (SchemaVersion(1), key.into());
-        let planned = Table { schema, name: name.clone(), version, columns, distribution, ..Table::default() };
-        let planned = Arc::new(planned.with_options(&head.options)?);
+        let (planned, name) = (Arc::new(self.new_table(head, full).await?), full.name.clone());
+        let positions: Vec<usize> = (0..planned.columns.len()).collect();
         // The table gets its final name only when it has all rows. So if it has to be dropped, nobody else has written
         // to it.
         let is_renamed = control.view().meta.has(Feature::RenameTable);
@@ -217,6 +193,36 @@ impl InsertSelect<'_> {
         };
         asked.record_plan(control, "create");
         Ok(RowsAnswer { created: true, ..written })
+    }
+
+    /// The definition of the table for the query's rows.
+    pub(super) async fn new_table(&self, head: &CreateTable, full: &QualifiedName) -> Result<Table, StatementError> {
+        let Execution { control, asked, .. } = self.work;
+        let mut found = self.known_columns().await?;
+        if head.aliases.len() > found.len() {
+            return Err(StatementError::statement("the table names more columns than its query has"));
+        }
+        found.iter_mut().zip(&head.aliases).for_each(|((name, _), alias)| name.clone_from(alias));
+        for (name, kind) in &mut found {
+            // Later divisions go by these types: a sum of integers is one, and a year is not.
+            match (asked.column_types.get(&name.to_ascii_lowercase()).copied(), kind.as_str()) {
+                (Some("bigint"), "HUGEINT") => *kind = "BIGINT".to_owned(),
+                (Some("numeric"), "BIGINT") => *kind = "DECIMAL(19,0)".to_owned(),
+                _ => {}
+            }
+        }
+        // In another zone than UTC, a cast to TIMESTAMP would store the local time.
+        let keeps_zones = asked.call.settings.time_zone() != "UTC" || self.reads_time_zones().await?;
+        let mut columns = table_columns(found, keeps_zones)?;
+        for column in &mut columns {
+            column.declared.type_name =
+                definition::is_jsonb(self.work, &column.name, &column.kind.to_string()).then(|| "jsonb".to_owned());
+        }
+        let key = ddl::partition_key(control, &head.placement, &columns)?;
+        let QualifiedName { schema, name } = full.clone();
+        let (version, distribution) = (SchemaVersion(1), key.into());
+        let planned = Table { schema, name, version, columns, distribution, ..Table::default() };
+        Ok(planned.with_options(&head.options)?)
     }
 
     /// Renames the table to its final name if all rows were written, and otherwise drops it. Both are retried until the

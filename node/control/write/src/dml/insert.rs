@@ -23,7 +23,7 @@ use tokio::task::spawn_blocking;
 use super::columns::{casts_around, inserted, positions};
 use super::permit::Permit;
 use crate::computed::Evaluator;
-use crate::computed::next_values::with_next_values;
+use crate::computed::next_values::{with_next_values, without_next_values};
 
 mod cells;
 mod plain;
@@ -54,13 +54,8 @@ pub async fn with_rows<T: Send + 'static>(
     has_volatile_key: Arc<AtomicBool>,
     then: impl FnOnce(RecordBatch) -> T + Send + 'static,
 ) -> Result<T, StatementError> {
-    let (meta, path, params) = (work.control.view().meta.clone(), work.search_path(), work.asked.params.clone());
-    let (mut sql, mut given) = (head.rows.clone(), positions(table, head.columns.as_deref())?);
-    if given.is_empty() {
-        // DEFAULT VALUES.
-        (sql, given) = ("VALUES (DEFAULT)".to_owned(), positions(table, None)?.into_iter().take(1).collect());
-    }
-    if let Some(rows) = plain::rows(&sql, &params, table, &given) {
+    let (mut sql, given) = values_of(head, table)?;
+    if let Some(rows) = plain::rows(&sql, &work.asked.params, table, &given) {
         return Ok(then(rows));
     }
     let repeatable = work.asked.call.key.as_deref().map(|key| (key, work.asked.digest()));
@@ -70,6 +65,42 @@ pub async fn with_rows<T: Send + 'static>(
         has_volatile_key.store(repeatable.is_none(), Ordering::Relaxed);
         sql = Box::pin(with_next_values(work, &sql, calls, evaluator)).await?;
     }
+    let mut rows = drafted(work, sql, given, table, has_volatile_key).await?;
+    if table.has_expressions() {
+        rows = evaluator.complete(rows).await?;
+    }
+    spawn_blocking(move || then(rows)).await.map_err(internal)
+}
+
+/// Checks and counts the rows. It computes no defaults, and advances no sequence.
+pub(crate) async fn count_rows(
+    work: Execution<'_>,
+    head: &Insert,
+    table: &Arc<Table>,
+) -> Result<usize, StatementError> {
+    let (sql, given) = values_of(head, table)?;
+    Ok(drafted(work, without_next_values(work, &sql)?, given, table, Arc::default()).await?.num_rows())
+}
+
+/// The text of the rows, and the positions of the columns that they have.
+fn values_of(head: &Insert, table: &Table) -> Result<(String, Vec<usize>), StatementError> {
+    let given = positions(table, head.columns.as_deref())?;
+    if given.is_empty() {
+        // DEFAULT VALUES.
+        return Ok(("VALUES (DEFAULT)".to_owned(), positions(table, None)?.into_iter().take(1).collect()));
+    }
+    Ok((head.rows.clone(), given))
+}
+
+/// Evaluates rows that call no sequence. They still lack their computed values.
+async fn drafted(
+    work: Execution<'_>,
+    sql: String,
+    given: Vec<usize>,
+    table: &Arc<Table>,
+    has_volatile_key: Arc<AtomicBool>,
+) -> Result<RecordBatch, StatementError> {
+    let (meta, path, params) = (work.control.view().meta.clone(), work.search_path(), work.asked.params.clone());
     let (target, zone) = (table.clone(), work.asked.call.settings.time_zone().to_owned());
     let (clock, cast) = (work.asked.clock, work.asked.column_cast());
     let named = given.clone();
@@ -86,7 +117,7 @@ pub async fn with_rows<T: Send + 'static>(
         }
         .evaluate(scratch, &meta, &params)
     };
-    let mut rows = match work.scratch(draft).await?? {
+    Ok(match work.scratch(draft).await?? {
         Draft::Rows(rows) => rows,
         Draft::Unbounded { sql, omitted } => {
             let asked = StatementRequest { params: Params::default(), max_rows: None, ..work.asked.clone() };
@@ -98,11 +129,7 @@ pub async fn with_rows<T: Send + 'static>(
                 is_omitted(&named, &omitted, at, row)
             })?
         }
-    };
-    if table.has_expressions() {
-        rows = evaluator.complete(rows).await?;
-    }
-    spawn_blocking(move || then(rows)).await.map_err(internal)
+    })
 }
 
 /// The positions of the cells that are DEFAULT: that of the column, and the row's number.

@@ -49,17 +49,26 @@ impl Insertion {
             } else {
                 (Box::pin(query.positions(table, head)).await?, None)
             };
-            let named =
-                head.conflict.as_ref().filter(|conflict| !conflict.key.is_empty() || conflict.constraint.is_some());
-            let key = named.map(|conflict| arbiters(table, conflict)).transpose()?.unwrap_or_default().concat();
-            let permit = Permit::of_insert(work, head, table, &positions, &key).await?;
-            let conflicts = match &head.conflict {
-                Some(conflict) => Box::pin(conflicts(work, head, conflict, table, &positions, permit)).await?,
-                None => Conflicts::AtApply(OnConflict::Fail),
-            };
-            let returning = Returning::prepare(work, table, &head.alias, &head.returning, &[]).await?;
-            Ok(Self { positions, values, conflicts, returning, permit })
+            Ok(Self { values, ..Self::check(work, head, table, positions).await? })
         })
+    }
+
+    /// Checks the rights and clauses of a statement that gives values to these columns, without evaluating its rows.
+    pub(crate) async fn check(
+        work: Execution<'_>,
+        head: &Insert,
+        table: &Arc<Table>,
+        positions: Vec<usize>,
+    ) -> Result<Self, StatementError> {
+        let named = head.conflict.as_ref().filter(|conflict| !conflict.key.is_empty() || conflict.constraint.is_some());
+        let key = named.map(|conflict| arbiters(table, conflict)).transpose()?.unwrap_or_default().concat();
+        let permit = Permit::of_insert(work, head, table, &positions, &key).await?;
+        let conflicts = match &head.conflict {
+            Some(conflict) => Box::pin(conflicts(work, head, conflict, table, &positions, permit)).await?,
+            None => Conflicts::AtApply(OnConflict::Fail),
+        };
+        let returning = Returning::prepare(work, table, &head.alias, &head.returning, &[]).await?;
+        Ok(Self { positions, values: None, conflicts, returning, permit })
     }
 }
 

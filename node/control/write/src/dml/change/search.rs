@@ -13,7 +13,7 @@ use raftduck_model::ident::quote;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_query::policies::violation;
 use raftduck_query::prepare::spliced::SplicedSql;
-use raftduck_query::{Execution, StatementError, StatementRequest, hidden_columns};
+use raftduck_query::{Execution, Snapshot, StatementError, StatementRequest, hidden_columns};
 use raftduck_sql::token::{Token, tokens};
 use raftduck_sql::{Change, Columns, Tree, compared_columns, is_by_row, not_a_row_value};
 use raftduck_wire::http::{Consistency, Partial};
@@ -87,8 +87,14 @@ impl<'a> Search<'a> {
         !self.keeps_keys() || self.table.unique_constraints().any(|key| self.may_set(&key.positions(&self.table)))
     }
 
-    pub(super) fn may_move_rows(&self) -> bool {
+    pub(crate) fn may_move_rows(&self) -> bool {
         self.may_set_keys() || self.may_set(self.table.key().as_slice())
+    }
+
+    /// Whether it may delete rows without their ids. `keeps_progress` says that its writes stay after a conflict.
+    pub(crate) fn may_delete_spans(&self, keeps_progress: bool) -> bool {
+        // A span would include the rows that policies hide.
+        keeps_progress && self.deletes() && !self.permit.is_restricted() && self.work.asked.snapshot == Snapshot::Newest
     }
 
     pub async fn returning(&self) -> Result<Returning, StatementError> {
