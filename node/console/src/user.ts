@@ -15,20 +15,19 @@ export const PASSWORD_TOKEN = "basic.";
 /** Stores the token for this browser tab only. */
 function storeToken(token: string) {
   const owner = new Vault(token);
-  removeLogin();
+  removeToken();
   sessionStorage.setItem(TOKEN_KEY, token);
   owner.write([sessionStorage], SIGN_OUT_MARK, owner.read(localStorage, SIGN_OUT_MARK));
 }
 
-function removeToken() {
-  removeLogin();
-  sessionStorage.removeItem(TOKEN_KEY);
+function clearCredentials() {
+  for (const key of [TOKEN_KEY, LOGIN_KEY]) sessionStorage.removeItem(key);
 }
 
 /** Also revokes a token that the console has created. If that fails, the token still expires soon. */
-function removeLogin() {
+function removeToken() {
   const login = storedLogin();
-  sessionStorage.removeItem(LOGIN_KEY);
+  clearCredentials();
   if (!login?.name) return;
   const headers = { authorization: `Bearer ${login.token}`, "content-type": "application/json" };
   const body = JSON.stringify({ sql: `DROP TOKEN ${login.name}` });
@@ -131,7 +130,7 @@ export function signIn(next: string, previous: string, login?: Login) {
 export function endLogin(refused: Login, reason: string) {
   // A link may have brought another token since the request was sent.
   if (storedLogin()?.token !== refused.token) return;
-  [TOKEN_KEY, LOGIN_KEY].forEach((key) => sessionStorage.removeItem(key));
+  clearCredentials();
   leaveNotice({ message: `Your session has ended: ${reason}. Sign in again to go on with your work.` });
   restart();
 }
