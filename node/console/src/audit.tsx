@@ -13,12 +13,14 @@ export function AuditPage() {
   const [search, setSearch] = useState("");
   const filter = search && `WHERE contains(lower(concat_ws(' ', user_name, address, action, objects::VARCHAR, statement, outcome)), lower(${quoteText(search)}))`;
   const entries = useFetched(() => fetchRecords<Entry>(`FROM raftduck.audit_log ${filter} ORDER BY logged_at DESC LIMIT ${MAX_ENTRIES}`), search);
+  const isOff = entries.problem?.message.startsWith("there is no audit log yet");
   return (
     <main class="cluster">
       <h1 class="sr">Audit</h1>
       <Listing
         title="Audit log"
-        fetched={entries}
+        fetched={isOff ? { value: [] } : entries}
+        empty={isOff ? <FirstEntry /> : search ? "No entry matches." : "Nothing has been logged yet."}
         columns={{
           "Time (UTC)": (it) => toSeconds(it.logged_at),
           "User": (it) => it.user_name,
@@ -33,7 +35,11 @@ export function AuditPage() {
           <button>Search</button>
         </form>
       </Listing>
-      <p class="dim">The newest {MAX_ENTRIES} entries. Query <code>raftduck.audit_log</code> for others. The log begins with the first user or role.</p>
+      {!isOff && <p class="dim">The newest {MAX_ENTRIES} entries. Query <code>raftduck.audit_log</code> for others.</p>}
     </main>
   );
+}
+
+function FirstEntry() {
+  return <>The log has not begun. <a href="#users">Create the first user</a>, or run <code>ALTER SYSTEM SET audit = on</code>.</>;
 }

@@ -1,10 +1,10 @@
 // Lists the backups at a location, and creates and verifies them.
 
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { getJson, request } from "./api.ts";
 import { POLL_MILLIS } from "./cluster-state.ts";
 import { Listing, toSeconds, useChange, withFields } from "./listing.tsx";
-import { useFetched } from "./use-fetched.ts";
+import { useFetched, usePolled } from "./use-fetched.ts";
 import { formatBytes, formatCount } from "./values.ts";
 
 interface Backup {
@@ -27,14 +27,12 @@ interface Operation {
 
 export function BackupsPage() {
   const [place, setPlace] = useState("");
-  const operations = useFetched(async () => (await getJson<{ operations: Operation[] }>("v1/operations")).operations.reverse());
+  const operations = usePolled(async () => (await getJson<{ operations: Operation[] }>("v1/operations")).operations.reverse(), POLL_MILLIS);
   const list = async () => (await getJson<{ backups: Backup[] }>(`v1/backups${place && `?location=${encodeURIComponent(place)}`}`)).backups.reverse();
   const backups = useFetched(list, `${place} ${operations.value?.map((it) => it.started_at + it.state).join()}`);
   const [refusal, change] = useChange(() => operations.retry());
-  useEffect(() => {
-    const timer = setInterval(() => document.hidden || operations.retry(), POLL_MILLIS);
-    return () => clearInterval(timer);
-  }, []);
+  // Without a location, the gateway lists its archive, and refuses the request if it has none.
+  const needsLocation = backups.problem?.code === "bad_request" && backups.problem.message.startsWith("name a location");
   const start = (kind: "backup" | "verify", backup?: string) =>
     change(request(`v1/operations/console-${Date.now()}`, { method: "PUT", body: JSON.stringify({ kind, backup, location: place || undefined }) }));
   return (
@@ -43,7 +41,8 @@ export function BackupsPage() {
       {refusal}
       <Listing
         title="Backups"
-        fetched={backups}
+        fetched={needsLocation ? { value: [] } : backups}
+        empty={needsLocation ? <FirstBackup /> : "This location has no backup yet. Choose “Back up now” to write the first."}
         columns={{
           "Backup": (it) => it.id,
           "Restores to (UTC)": (it) => (it.is_continuous ? `${toSeconds(it.first)} to ${toSeconds(it.last)}` : toSeconds(it.last)),
@@ -61,6 +60,7 @@ export function BackupsPage() {
       <Listing
         title="Operations"
         fetched={operations}
+        empty="None yet. Backups, verifications and restores are listed here, with their progress."
         columns={{
           "Started (UTC)": (it) => toSeconds(it.started_at),
           "Operation": (it) => `${it.request.kind} ${it.backup}`,
@@ -69,5 +69,15 @@ export function BackupsPage() {
         }}
       />
     </main>
+  );
+}
+
+function FirstBackup() {
+  return (
+    <>
+      Enter a location to list its backups or write the first. That is a name which the gateways were given, as
+      in <code>--location backups=s3://bucket/folder</code>, or with <code>raftduck dev</code> any directory, such
+      as <code>./backups</code>. With <code>--archive backups</code>, the cluster is backed up continuously.
+    </>
   );
 }

@@ -47,7 +47,9 @@ function DashboardList() {
       </header>
       {problem && <Failed problem={problem} retry={retry} />}
       {value?.dashboards.length === 0 && (
-        <p class="dim">There is none yet.{canWrite.value && " Create one, or run a query and choose “Add to dashboard” above its result."}</p>
+        <p class="dim">
+          There is none yet. {canWrite.value ? "Create one, or run a query and choose “Add to dashboard” above its result." : "Ask a user with the role write to create one."}
+        </p>
       )}
       <ul class="dashboards">
         {value?.dashboards.map(({ id, dashboard: { title, panels } }) => (

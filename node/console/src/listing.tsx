@@ -4,27 +4,32 @@ import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { asProblem, type Problem } from "./api.ts";
 import { ProblemBox } from "./problem.tsx";
+import type { Fetched } from "./use-fetched.ts";
 
 interface Props<T> {
   title: string;
-  fetched: { value?: T[]; problem?: Problem };
+  fetched: Fetched<T[]>;
+  /** What is said if there are no rows. */
+  empty?: ComponentChildren;
+  /** Identifies a row in a list that changes, so that the focus and a begun click stay with it. */
+  rowKey?: (row: T) => string | number;
   /** The cell of a row under each heading. */
   columns: Record<string, (row: T) => ComponentChildren>;
   /** Controls beside the title. */
   children?: ComponentChildren;
 }
 
-export function Listing<T>({ title, fetched: { value, problem }, columns, children }: Props<T>) {
+export function Listing<T>({ title, fetched: { value, problem }, empty = "None.", rowKey, columns, children }: Props<T>) {
   return (
     <section class="listing" aria-label={title}>
       <header><h2>{title}</h2><span class="spring" />{children}</header>
       {problem && <ProblemBox problem={problem} />}
-      {value?.length === 0 && <p class="dim">None.</p>}
+      {value?.length === 0 && <p class="dim">{empty}</p>}
       {value && value.length > 0 && (
         <div tabIndex={0} role="group" aria-label={`${title} as a table`}>
           <table>
             <thead><tr>{Object.keys(columns).map((name) => <th key={name}>{name}</th>)}</tr></thead>
-            <tbody>{value.map((row, at) => <tr key={at}>{Object.entries(columns).map(([name, cell]) => <td key={name}>{cell(row)}</td>)}</tr>)}</tbody>
+            <tbody>{value.map((row, at) => <tr key={rowKey?.(row) ?? at}>{Object.entries(columns).map(([name, cell]) => <td key={name}>{cell(row)}</td>)}</tr>)}</tbody>
           </table>
         </div>
       )}

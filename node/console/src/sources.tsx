@@ -6,7 +6,7 @@ import { POLL_MILLIS } from "./cluster-state.ts";
 import { fetchMirrors, type Mirror, MirrorListing } from "./mirrors.tsx";
 import { ProblemBox } from "./problem.tsx";
 import { canWrite, checkRole } from "./role.ts";
-import { useFetched } from "./use-fetched.ts";
+import { usePolled } from "./use-fetched.ts";
 import { formatBytes, formatCount, formatMillis } from "./values.ts";
 
 const ACTIONS = { Pause: "PAUSE", Resume: "RESUME", Resync: "RESYNC", Verify: "VERIFY", Repair: "VERIFY REPAIR" };
@@ -41,14 +41,10 @@ async function fetchSources(): Promise<{ sources: Source[]; mirrors: Mirror[]; p
 }
 
 export function SourcesPage() {
-  const fetched = useFetched(fetchSources);
+  const fetched = usePolled(fetchSources, POLL_MILLIS);
   const { sources, mirrors = [], problem = fetched.problem } = fetched.value ?? {};
   const [refusal, setRefusal] = useState<Problem>();
-  useEffect(() => {
-    void checkRole("source");
-    const timer = setInterval(() => document.hidden || fetched.retry(), POLL_MILLIS);
-    return () => clearInterval(timer);
-  }, []);
+  useEffect(() => void checkRole("source"), []);
   const alter = ({ source, kind }: Source, action: Action) => {
     if (action === "Resync" && !confirm(`Resync ${source}? ${RESYNC_EFFECTS[kind]}`)) return;
     if (action === "Repair" && !confirm(`Repair ${source}? It verifies all tables, and overwrites the rows that differ from PostgreSQL's.`)) return;

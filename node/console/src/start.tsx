@@ -24,7 +24,7 @@ export function StartScreen(props: Props) {
   if (!tables) return <div class="results" />;
   return (
     <section class="results start" aria-label="Begin">
-      {tables.length === 0 ? mayLoad() && <FirstUse /> : <Suggestions tables={tables} {...props} />}
+      {tables.length > 0 ? <Suggestions tables={tables} {...props} /> : mayLoad() ? <FirstUse /> : <NothingToRead />}
     </section>
   );
 }
@@ -39,6 +39,16 @@ function FirstUse() {
         <FileButton label="Choose a file" primary />
         <button type="button" onClick={() => queueFiles([sampleFile()])}>Try sample data</button>
       </div>
+    </div>
+  );
+}
+
+function NothingToRead() {
+  return (
+    <div class="first-use">
+      <Icon name="table" />
+      <h2>There is no table that you may read yet</h2>
+      <p>Ask an admin to load one, or to grant you <code>SELECT</code> on one. A query without tables works already: try <code>SELECT 42</code>.</p>
     </div>
   );
 }
