@@ -365,8 +365,9 @@ const RESERVED_WORDS = new Set(
 );
 
 /** The rows of a query, by the names of their columns. */
-export async function fetchRecords<T>(sql: string): Promise<T[]> {
-  const { columns, rows } = (await runStatement(sql)) as QueryResult;
+export const fetchRecords = async <T>(sql: string) => toRecords<T>((await runStatement(sql)) as QueryResult);
+
+export function toRecords<T>({ columns, rows }: QueryResult): T[] {
   return rows.map((row) => Object.fromEntries(columns.map(({ name }, index) => [name, row[index]])) as T);
 }
 

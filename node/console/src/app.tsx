@@ -2,6 +2,7 @@
 
 import { computed, signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
+import { ActivityPage } from "./activity.tsx";
 import { inheritUnansweredWrites } from "./api.ts";
 import { AuditPage } from "./audit.tsx";
 import { BackupsPage } from "./backups.tsx";
@@ -30,6 +31,7 @@ const PAGES: Record<string, [title: string, isOffered: () => boolean]> = {
   "#sources": ["Sources", () => mayRead("read", "source")],
   "#keys": ["Keys", () => mayRead("read", "key prefix")],
   "#queues": ["Queues", () => mayRead("read")],
+  "#activity": ["Activity", () => true],
   "#cluster": ["Cluster", () => mayRead("monitor")],
   "#users": ["Users", () => user.value?.creates_roles ?? false],
   "#audit": ["Audit", () => hasRole("auditor")],
@@ -76,6 +78,7 @@ export function App() {
       {visiblePage === "#sources" && <SourcesPage />}
       {visiblePage === "#keys" && <KeysPage />}
       {visiblePage === "#queues" && <QueuesPage />}
+      {visiblePage === "#activity" && <ActivityPage />}
       {visiblePage === "#cluster" && <ClusterPage />}
       {visiblePage === "#users" && <UsersPage />}
       {visiblePage === "#audit" && <AuditPage />}

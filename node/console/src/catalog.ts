@@ -2,6 +2,7 @@
 
 import { signal } from "@preact/signals";
 import { asProblem, fetchTable, fetchTables, type Problem, type Table } from "./api.ts";
+import { fetchStorage, type TableStorage } from "./system-tables.ts";
 
 /** Undefined until the first response. */
 export const catalog = signal<Table[] | undefined>(undefined);
@@ -10,6 +11,9 @@ export type TableSize = Pick<Table, "rows" | "bytes">;
 
 /** By table id. */
 export const tableSizes = signal<ReadonlyMap<number, TableSize>>(new Map());
+
+/** By table id. Empty with a gateway of an earlier release. */
+export const tableStorage = signal<ReadonlyMap<number, TableStorage>>(new Map());
 
 /** Counting rows reads every partition, so only this many tables are counted automatically. */
 export const MAX_AUTO_COUNTED = 30;
@@ -27,7 +31,17 @@ export async function refreshCatalog() {
     return;
   }
   void loadTableSizes(catalog.value);
+  void loadStorage(catalog.value);
 }
+
+async function loadStorage(listed: Table[]) {
+  // A missing size is not worth an error.
+  const found = listed.length > 0 ? await fetchStorage().catch(() => []) : [];
+  if (catalog.value === listed) tableStorage.value = new Map(found.map((storage) => [storage.table_id, storage]));
+}
+
+/** The size of one copy of a table with its history and indexes, if that is known. */
+export const totalBytes = (table: Table) => tableStorage.value.get(table.id)?.total_bytes ?? undefined;
 
 async function loadTableSizes(listed: Table[]) {
   for (const { name } of listed.filter((table) => !table.is_view).slice(0, MAX_AUTO_COUNTED)) {

@@ -2,6 +2,7 @@
 
 import { useEffect, useMemo } from "preact/hooks";
 import type uPlot from "uplot";
+import { ActivitySummary } from "./activity.tsx";
 import type { Cluster, Partition, Store, StoreStats } from "./api.ts";
 import { clusterProblem, clusterState, clusterStateTime, type GatewayRates, pollCluster, rateHistory, storeStats } from "./cluster-state.ts";
 import { axis, palette, Plot } from "./plot.tsx";
@@ -18,6 +19,7 @@ export function ClusterPage() {
       {cluster && (
         <>
           {clusterProblem.value ? <h1 class="bad">This is how it was at {clockTime(clusterStateTime.value)}.</h1> : <Health cluster={cluster} />}
+          <ActivitySummary />
           <Archive cluster={cluster} />
           <LeaderlessPartitions cluster={cluster} />
           <PartitionMoves cluster={cluster} />
@@ -132,7 +134,7 @@ function StoreCard({ store, partitions, stats }: { store: Store; partitions: Par
       </ul>
       <p class="dim">
         Leads {store.leads} of {held} replicas
-        {stats && `, ${formatCount(stats.queries)} ${stats.queries === 1 ? "query" : "queries"} running`}
+        {stats && stats.queries > 0 && `, works on ${formatCount(stats.queries)} ${stats.queries === 1 ? "query" : "queries"}`}
       </p>
       {stats && <DiskUsage {...stats} />}
     </article>

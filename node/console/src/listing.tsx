@@ -29,7 +29,7 @@ export function Listing<T>({ title, fetched: { value, problem }, empty = "None."
         <div tabIndex={0} role="group" aria-label={`${title} as a table`}>
           <table>
             <thead><tr>{Object.keys(columns).map((name) => <th key={name}>{name}</th>)}</tr></thead>
-            <tbody>{value.map((row, at) => <tr key={rowKey?.(row) ?? at}>{Object.entries(columns).map(([name, cell]) => <td key={name}>{cell(row)}</td>)}</tr>)}</tbody>
+            <tbody>{value.map((row, at) => <tr key={rowKey?.(row) ?? at}>{Object.entries(columns).map(([name, cell]) => <td key={name} data-heading={name}>{cell(row)}</td>)}</tr>)}</tbody>
           </table>
         </div>
       )}

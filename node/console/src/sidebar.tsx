@@ -2,11 +2,12 @@
 
 import { useState } from "preact/hooks";
 import { quoteIdentifier, type Table } from "./api.ts";
-import { catalog, catalogProblem, loadTableSize, refreshCatalog, tableSizes } from "./catalog.ts";
+import { catalog, catalogProblem, loadTableSize, refreshCatalog, tableSizes, tableStorage, totalBytes } from "./catalog.ts";
 import { Icon } from "./icon.tsx";
 import { queueFiles } from "./load.tsx";
 import { ProblemBox } from "./problem.tsx";
 import { mayLoad } from "./role.ts";
+import { StorageParts } from "./table-storage.tsx";
 import { formatBytes, formatCount, formatQuantity, kindOf } from "./values.ts";
 
 interface Props {
@@ -62,6 +63,7 @@ export function Sidebar(props: Props) {
 
 function TableEntry({ table, onInsert, onRows, onChart }: Props & { table: Table }) {
   const { rows, bytes } = tableSizes.value.get(table.id) ?? {};
+  const [storage, total] = [tableStorage.value.get(table.id), totalBytes(table)];
   return (
     <li>
       <details onToggle={(event) => event.currentTarget.open && rows === undefined && !table.is_view && void loadTableSize(table.name)}>
@@ -70,16 +72,18 @@ function TableEntry({ table, onInsert, onRows, onChart }: Props & { table: Table
           <span class="name" title={table.comment}>{schemaOf(table) ? table.name.replace(`${schemaOf(table)}.`, "") : table.name}</span>
           {table.is_view && <span class="count">view</span>}
           {rows !== undefined && <span class="count">{formatCount(rows)}</span>}
+          {total !== undefined && <span class="count size" title="One copy, with its history and indexes">{formatBytes(total)}</span>}
         </summary>
         <div class="actions">
           <button type="button" onClick={() => onRows(table)}><Icon name="table" /> Rows</button>
           <button type="button" onClick={() => onChart(table)}><Icon name="chart" /> Chart</button>
           <span class="dim" title="The partition key decides which partition holds a row; without one a request's rows stay together">
-            {bytes ? `${formatBytes(bytes)} including replicas, ` : ""}
+            {bytes && total === undefined ? `${formatBytes(bytes)} including replicas, ` : ""}
             {table.is_view ? "" : table.replicated ? "replicated to every worker" : `in ${formatQuantity(table.partitions, "partition")}`}
             {table.partition_key && ` by ${table.partition_key}`}
           </span>
         </div>
+        {storage && <StorageParts storage={storage} />}
         <ul class="fields">
           {table.columns.map((column) => (
             <li key={column.name}>

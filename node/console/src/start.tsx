@@ -2,14 +2,14 @@
 
 import { useMemo } from "preact/hooks";
 import type { Table } from "./api.ts";
-import { catalog, MAX_AUTO_COUNTED, tableSizes } from "./catalog.ts";
+import { catalog, MAX_AUTO_COUNTED, tableSizes, totalBytes } from "./catalog.ts";
 import { Icon } from "./icon.tsx";
 import { MODIFIER_KEY } from "./shortcuts.tsx";
 import { queueFiles } from "./load.tsx";
 import { sampleFile } from "./sample.ts";
 import { mayLoad } from "./role.ts";
 import { FileButton } from "./sidebar.tsx";
-import { formatQuantity } from "./values.ts";
+import { formatBytes, formatQuantity } from "./values.ts";
 
 /** Maximum number of suggested tables. */
 const MAX_SUGGESTIONS = 6;
@@ -73,6 +73,7 @@ function Suggestions({ tables, onRows, onChart }: Props & { tables: Table[] }) {
             <small>
               {rows(table) !== undefined && `${formatQuantity(rows(table)!, "row")}, `}
               {formatQuantity(table.columns.length, "column")}
+              {totalBytes(table) !== undefined && `, ${formatBytes(totalBytes(table)!)}`}
             </small>
             <div>
               <button type="button" onClick={() => onChart(table)}><Icon name="chart" /> Chart</button>

@@ -331,6 +331,9 @@ test("a phone shows every page without horizontal scrolling", { skip }, async ()
   await page.getByRole("link", { name: "Cluster" }).tap();
   await page.getByRole("heading", { name: /workers are reachable/ }).waitFor();
   await fits("cluster");
+  await page.getByRole("link", { name: "Activity" }).tap();
+  await page.getByRole("progressbar").waitFor();
+  await fits("activity");
   await page.getByRole("link", { name: "Queues" }).tap();
   await page.getByRole("button", { name: /ready jobs of emails/ }).tap();
   await page.locator(".jobs tbody tr").first().waitFor();

@@ -7,6 +7,7 @@ import { gunzipSync } from "node:zlib";
 import { files } from "../build.mjs";
 import type { Column, Table, Value } from "../src/api.ts";
 import type { KeyValue } from "../src/keys-api.ts";
+import { type SystemTables, readSystemTable, sampleActivity } from "./activity.ts";
 import { handleKeys, sampleKeys } from "./keys.ts";
 import { type FakeQueues, handleQueues, sampleQueues } from "./queues.ts";
 
@@ -75,6 +76,7 @@ export interface FakeGateway {
   tables: FakeTable[];
   queues: FakeQueues;
   keys: KeyValue[];
+  systemTables: SystemTables;
   /** The number of a store that does not answer. */
   unreachableStore?: number;
   server: Server;
@@ -83,7 +85,7 @@ export interface FakeGateway {
 /** Serves the page below `prefix`, like an Ingress path. */
 export async function startFakeGateway({ port = 0, prefix = "", empty = false } = {}): Promise<FakeGateway> {
   const page = await files();
-  const gateway: FakeGateway = { url: "", statements: [], cancelled: 0, writes: [], tables: empty ? [] : [flights(), readings()], queues: empty ? { queues: [], jobs: [] } : sampleQueues(), keys: empty ? [] : sampleKeys(), server: createServer() };
+  const gateway: FakeGateway = { url: "", statements: [], cancelled: 0, writes: [], tables: empty ? [] : [flights(), readings()], queues: empty ? { queues: [], jobs: [] } : sampleQueues(), keys: empty ? [] : sampleKeys(), systemTables: sampleActivity(), server: createServer() };
   const begun = Date.now();
   gateway.server.on("request", (request, response) => {
     void answer(request, response).catch((error: unknown) => {
@@ -108,6 +110,10 @@ export async function startFakeGateway({ port = 0, prefix = "", empty = false } 
     if (isReader && request.method !== "GET" && path !== "/v1/sql") return problem(response, 403, "forbidden", "this needs a token of the role write");
     const named = /^\/v1\/tables\/([^/]+)(\/rows)?$/.exec(path);
     const held = named && gateway.tables.find(({ table }) => table.name === named[1]);
+    if (path === "/v1/sql" && request.method === "GET") {
+      const result = readSystemTable(gateway.systemTables, url.searchParams.get("sql")!);
+      return result ? json(response, result) : problem(response, 400, "not_supported", "that table is not here");
+    }
     if (path === "/v1/sql") return statement(JSON.parse(body.toString()), response);
     if (path === "/v1/user") {
       const roles = isReader ? ["read"] : ["write", "read"];

@@ -42,6 +42,27 @@ after(async () => {
   if (folder) await rm(folder, { recursive: true, force: true });
 });
 
+test("each page of a new cluster says how to begin, and shows no error", { skip }, async () => {
+  const { page, errors } = await openConsole(browser, url);
+  await signIn(page);
+  const advice = {
+    Dashboards: "Create one",
+    Sources: "CREATE SOURCE",
+    Keys: "raftduck kv set",
+    Queues: "raftduck queue add",
+    Activity: "Nothing is running",
+    Audit: "ALTER SYSTEM SET audit = on",
+    Backups: "Enter a location",
+  };
+  for (const [name, text] of Object.entries(advice)) {
+    await page.getByRole("link", { name, exact: true }).click();
+    await page.getByText(text).waitFor();
+    assert.deepEqual(await page.getByRole("alert").allInnerTexts(), [], name);
+  }
+  assert.deepEqual(errors, []);
+  await page.close();
+});
+
 test("sample data can be loaded and shown as a chart", { skip }, async () => {
   const { page, errors } = await openConsole(browser, url);
   await signIn(page);
@@ -54,6 +75,7 @@ test("sample data can be loaded and shown as a chart", { skip }, async () => {
   await page.getByRole("img", { name: /^Line chart of .*Oslo.*, 365 points/ }).waitFor();
   await page.locator(".sidebar summary", { hasText: "weather" }).click();
   await page.locator(".sidebar .count", { hasText: "14,600" }).waitFor();
+  await page.locator(".sidebar").getByText("Indexes").waitFor();
   assert.deepEqual(errors, []);
 });
 
@@ -96,6 +118,22 @@ test("a cancelled query ends on the stores", { skip }, async () => {
   await page.keyboard.press("Escape");
   await page.getByText(/Cancelled after/).waitFor();
   while ((await running()) > 0) await setTimeout(50);
+});
+
+test("the activity page cancels the statement of another client", { skip }, async () => {
+  const { page, errors } = await openConsole(browser, url);
+  await signIn(page);
+  const response = query("SELECT count(*) FROM weather a, weather b, weather c WHERE hash(a.city, b.rain_mm, c.rain_mm) = 0", "json");
+  await page.getByRole("link", { name: "Activity" }).click();
+  const running = page.getByRole("region", { name: "Running statements" });
+  await running.getByRole("row", { name: "hash(a.city" }).getByRole("button", { name: "Cancel" }).click();
+  assert.equal((await (await response).json()).code, "cancelled");
+  await running.getByText("Nothing is running").waitFor();
+  await page.reload();
+  await page.getByRole("region", { name: "Costliest statements" }).getByText("weather").first().waitFor();
+  assert.doesNotMatch(await page.getByRole("main").innerText(), /raftduck\./i, "the page lists its own queries");
+  assert.deepEqual(errors, []);
+  await page.close();
 });
 
 test("a key with a strange name can be created, changed and deleted", { skip }, async () => {

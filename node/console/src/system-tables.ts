@@ -1,0 +1,94 @@
+// Reads the system tables about running work and the sizes of tables.
+
+import { getJson, type Problem, type QueryResult, toRecords } from "./api.ts";
+
+/** Who runs a session or statement. */
+export interface Client {
+  pid: number;
+  gateway: string;
+  user_name: string | null;
+  client_address: string | null;
+  application: string | null;
+}
+
+export interface Waiting {
+  wait: string | null;
+  blocked_by: number[] | null;
+}
+
+/** A gateway of an earlier release knows nothing about clients, waits, memory or progress. */
+export interface RunningStatement extends Partial<Client>, Partial<Waiting> {
+  gateway: string;
+  id: string;
+  sql: string;
+  elapsed_ms: number;
+  memory_bytes?: number | null;
+  progress?: number | null;
+}
+
+export interface Session extends Client, Waiting {
+  protocol: string;
+  state: string;
+  began_at: string;
+  transaction_began_at: string | null;
+  sql: string | null;
+}
+
+export interface Lock extends Pick<Client, "pid" | "user_name">, Pick<Waiting, "blocked_by"> {
+  kind: string;
+  schema_name: string | null;
+  table_name: string | null;
+  mode: string;
+  granted: boolean;
+  waiting_since: string | null;
+}
+
+export interface StatementTotals extends Record<"calls" | "errors" | "total_ms" | "mean_ms" | "max_ms" | "rows" | "rows_read", number> {
+  user_name: string | null;
+  sql: string;
+}
+
+/** Of one copy, except for `all_replicas_bytes`. Null if a store did not answer. */
+export interface TableStorage extends Record<`${"table" | "history" | "index" | "total" | "all_replicas"}_bytes`, number | null> {
+  table_id: number;
+}
+
+/** They have no constants, so each is its own shape. */
+const QUERIES = {
+  running: "FROM raftduck.queries ORDER BY began",
+  sessions: "FROM raftduck.sessions ORDER BY transaction_began_at NULLS LAST, began_at",
+  locks: "FROM raftduck.locks ORDER BY granted, waiting_since, pid",
+  totals: "FROM raftduck.statements ORDER BY total_ms DESC",
+  storage: "FROM raftduck.table_sizes ORDER BY total_bytes DESC",
+};
+
+/** By the whole text. If a comment marked them, anybody could hide a statement from the admin with it. */
+const isOwn = ({ sql }: { sql: string | null }) => sql !== null && Object.values(QUERIES).includes(sql);
+
+/** Maximum length of a list. */
+export const MAX_LISTED = 500;
+const MAX_TOTALS = 20;
+/** How many more rows are read, to make up for those of consoles. */
+const MAX_OWN = 200;
+const MAX_TABLES = 10_000;
+/** After this, an error replaces a list that is no longer current. */
+const TIMEOUT_MILLIS = 10_000;
+
+async function read<T>(sql: string, maxRows: number): Promise<T[]> {
+  const options = new URLSearchParams({ sql, format: "json", max_rows: String(maxRows) });
+  return toRecords<T>(await getJson<QueryResult>(`v1/sql?${options}`, AbortSignal.timeout(TIMEOUT_MILLIS)));
+}
+
+/** Leaves out the queries of all open consoles. */
+async function readOthers<T extends { sql: string | null }>(sql: string, maxRows: number): Promise<T[]> {
+  return (await read<T>(sql, maxRows + MAX_OWN)).filter((row) => !isOwn(row)).slice(0, maxRows);
+}
+
+export const fetchRunning = () => readOthers<RunningStatement>(QUERIES.running, MAX_LISTED);
+export const fetchSessions = () => readOthers<Session>(QUERIES.sessions, MAX_LISTED);
+export const fetchLocks = () => read<Lock>(QUERIES.locks, MAX_LISTED);
+export const fetchTotals = () => readOthers<StatementTotals>(QUERIES.totals, MAX_TOTALS);
+export const fetchStorage = () => read<TableStorage>(QUERIES.storage, MAX_TABLES);
+
+/** Whether the gateway's release lacks the table that was read. */
+export const isMissingTable = (problem?: Problem) => problem?.code === "not_supported";
