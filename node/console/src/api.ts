@@ -231,7 +231,7 @@ const MAX_RESULT_BYTES = 256 << 20;
 /** Code of the problem that a result is too large for the page. It can still be saved as a file. */
 export const RESULT_TOO_LARGE = "too_much_for_a_page";
 
-/** The longest timeout that the gateway allows. Its default is one minute, but here the user can cancel. */
+/** Longer than the gateway's default, since the user can cancel. Earlier releases allow no more. */
 const MAX_QUERY_MILLIS = 600_000;
 /** A request's timeout would override that of a SET. */
 const longTimeout = (text: string) => !/\bset\s+(\w+\s+)?statement_timeout\b/i.test(text) && { timeout_ms: MAX_QUERY_MILLIS };

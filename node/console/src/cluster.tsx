@@ -134,7 +134,7 @@ function StoreCard({ store, partitions, stats }: { store: Store; partitions: Par
       </ul>
       <p class="dim">
         Leads {store.leads} of {held} replicas
-        {stats && stats.queries > 0 && `, works on ${formatCount(stats.queries)} ${stats.queries === 1 ? "query" : "queries"}`}
+        {stats && stats.queries > 0 && `, runs ${formatCount(stats.queries)} ${stats.queries === 1 ? "query" : "queries"}`}
       </p>
       {stats && <DiskUsage {...stats} />}
     </article>
