@@ -46,7 +46,7 @@ test("each page of a new cluster says how to begin, and shows no error", { skip 
   const { page, errors } = await openConsole(browser, url);
   await signIn(page);
   const advice = {
-    Dashboards: "Create one",
+    Dashboards: "Create one, or run a query",
     Sources: "CREATE SOURCE",
     Keys: "raftduck kv set",
     Queues: "raftduck queue add",
