@@ -4,20 +4,21 @@ import { request } from "./api.ts";
 import { POLL_MILLIS } from "./cluster-state.ts";
 import { Listing, toSeconds, useChange } from "./listing.tsx";
 import { hasRole } from "./role.ts";
-import { type Client, fetchLocks, fetchRunning, fetchSessions, fetchTotals, isMissingTable, type Lock, MAX_LISTED, type RunningStatement, type Session, type StatementTotals, type Waiting } from "./system-tables.ts";
+import { type Client, fetchLocks, fetchOverview, fetchRunning, fetchSessions, fetchTotals, isMissingTable, type Lock, MAX_LISTED, type RunningStatement, type Session, type StatementTotals, type Waiting } from "./system-tables.ts";
 import { type Fetched, usePolled } from "./use-fetched.ts";
 import { formatBytes, formatCount, formatMillis, formatQuantity } from "./values.ts";
 
 /** Totals change slowly, and are the most to read. */
 const TOTALS_POLL_MILLIS = 10_000;
 
-const WAITS: Record<string, string> = { lock: "a table lock", row: "a row lock", slot: "a query slot", memory: "memory" };
+const WAITS: Record<string, string> = { lock: "a lock", row: "a row lock", slot: "a query slot", memory: "memory" };
 
 export function ActivityPage() {
   const running = usePolled(fetchRunning, POLL_MILLIS);
   const sessions = usePolled(fetchSessions, POLL_MILLIS);
   const locks = usePolled(fetchLocks, POLL_MILLIS);
   const totals = usePolled(fetchTotals, TOTALS_POLL_MILLIS);
+  const overview = usePolled(fetchOverview, POLL_MILLIS);
   const [refusal, change] = useChange(() => [running, sessions, locks].forEach((list) => list.retry()));
   const cancel = ({ id }: RunningStatement) => change(request(`v1/queries/${encodeURIComponent(id)}`, { method: "DELETE" }));
   const end = ({ pid, user_name }: Session) => {
@@ -33,6 +34,7 @@ export function ActivityPage() {
       {[running, sessions, locks].some(({ value }) => value?.length === MAX_LISTED) && (
         <p class="note">Each list ends after {MAX_LISTED} rows. Query <code>raftduck.queries</code>, <code>raftduck.sessions</code> or <code>raftduck.locks</code> for all.</p>
       )}
+      <MissingGateways notes={overview.value?.notes} />
       <RunningStatements fetched={running} sessions={known} onCancel={cancel} />
       {[sessions, locks, totals].some(({ problem }) => isMissingTable(problem)) ? (
         <p class="note">This gateway runs an earlier release. Upgrade it to see users, waits, sessions, locks and the costliest statements.</p>
@@ -49,15 +51,22 @@ export function ActivityPage() {
 
 /** One line for the overview. It has nothing to say if the statements cannot be read. */
 export function ActivitySummary() {
-  const { value: running } = usePolled(fetchRunning, POLL_MILLIS);
+  const { running, notes } = usePolled(fetchOverview, POLL_MILLIS).value ?? {};
   if (!running) return null;
   const waiting = running.filter(({ wait }) => wait).length;
   return (
-    <p>
-      <a href="#activity">{running.length === MAX_LISTED && "At least "}{formatQuantity(running.length, "statement")}{!hasRole("admin") && " of yours"} running</a>
-      {waiting > 0 && <> <span class="badge">{formatCount(waiting)} waiting</span></>}
-    </p>
+    <>
+      <p>
+        <a href="#activity">{formatQuantity(running.length, "statement")}{!hasRole("admin") && " of yours"} running</a>
+        {waiting > 0 && <> <span class="badge">{formatCount(waiting)} waiting</span></>}
+      </p>
+      <MissingGateways notes={notes} />
+    </>
   );
+}
+
+function MissingGateways({ notes = [] }: { notes?: string[] }) {
+  return notes.length > 0 ? <p class="note">Some activity is missing: {notes.join("; ")}</p> : null;
 }
 
 function RunningStatements({ fetched, sessions, onCancel }: { fetched: Fetched<RunningStatement[]>; sessions: Session[]; onCancel(statement: RunningStatement): void }) {
@@ -95,7 +104,7 @@ function Sessions({ fetched, onEnd }: { fetched: Fetched<Session[]>; onEnd(sessi
         "Session": (it) => <SessionName {...it} />,
         "Client": (it) => <ClientName {...it} />,
         "Protocol": (it) => it.protocol,
-        "State": (it) => <>{it.state}{blocked(it) > 0 && <div><span class="badge bad">blocks {formatQuantity(blocked(it), "session")}</span></div>}</>,
+        "State": (it) => <>{it.state ?? "transaction without a session"}{blocked(it) > 0 && <div><span class="badge bad">blocks {formatQuantity(blocked(it), "session")}</span></div>}</>,
         "Began (UTC)": (it) => <>{toSeconds(it.began_at)}{it.transaction_began_at && <small>transaction {toSeconds(it.transaction_began_at)}</small>}</>,
       }}
     />

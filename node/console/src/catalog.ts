@@ -2,7 +2,7 @@
 
 import { signal } from "@preact/signals";
 import { asProblem, fetchTable, fetchTables, type Problem, type Table } from "./api.ts";
-import { fetchStorage, type TableStorage } from "./system-tables.ts";
+import { fetchStorage, listedId, type TableStorage } from "./system-tables.ts";
 
 /** Undefined until the first response. */
 export const catalog = signal<Table[] | undefined>(undefined);
@@ -37,7 +37,7 @@ export async function refreshCatalog() {
 async function loadStorage(listed: Table[]) {
   // A missing size is not worth an error.
   const found = listed.length > 0 ? await fetchStorage().catch(() => []) : [];
-  if (catalog.value === listed) tableStorage.value = new Map(found.map((storage) => [storage.table_id, storage]));
+  if (catalog.value === listed) tableStorage.value = new Map(found.map((storage) => [listedId(storage), storage]));
 }
 
 /** The size of one copy of a table with its history and indexes, if that is known. */

@@ -83,7 +83,7 @@ function TableEntry({ table, onInsert, onRows, onChart }: Props & { table: Table
             {table.partition_key && ` by ${table.partition_key}`}
           </span>
         </div>
-        {storage && <StorageParts storage={storage} />}
+        {storage && total !== undefined && <StorageParts storage={storage} />}
         <ul class="fields">
           {table.columns.map((column) => (
             <li key={column.name}>

@@ -5,7 +5,7 @@ import { getJson, type Problem, type QueryResult, toRecords } from "./api.ts";
 /** Who runs a session or statement. */
 export interface Client {
   pid: number;
-  gateway: string;
+  gateway: string | null;
   user_name: string | null;
   client_address: string | null;
   application: string | null;
@@ -27,9 +27,10 @@ export interface RunningStatement extends Partial<Client>, Partial<Waiting> {
 }
 
 export interface Session extends Client, Waiting {
-  protocol: string;
-  state: string;
-  began_at: string;
+  /** These two are null for a transaction without a session. */
+  protocol: string | null;
+  state: string | null;
+  began_at: string | null;
   transaction_began_at: string | null;
   sql: string | null;
 }
@@ -48,7 +49,7 @@ export interface StatementTotals extends Record<"calls" | "errors" | "total_ms" 
   sql: string;
 }
 
-/** Of one copy, except for `all_replicas_bytes`. Null if a store did not answer. */
+/** Of one copy, except for `all_replicas_bytes`. Null if a store did not answer, or the user may not read all rows. */
 export interface TableStorage extends Record<`${"table" | "history" | "index" | "total" | "all_replicas"}_bytes`, number | null> {
   table_id: number;
 }
@@ -64,6 +65,9 @@ const QUERIES = {
 
 /** By the whole text. If a comment marked them, anybody could hide a statement from the admin with it. */
 const isOwn = ({ sql }: { sql: string | null }) => sql !== null && Object.values(QUERIES).includes(sql);
+
+/** An HTTP request has a session before it has a statement, and a poll may see the others of this page in that state. */
+const isOwnRequest = ({ sql, state, application }: Session) => sql === null && state === "idle" && application === navigator.userAgent;
 
 /** Maximum length of a list. */
 export const MAX_LISTED = 500;
@@ -85,10 +89,25 @@ async function readOthers<T extends { sql: string | null }>(sql: string, maxRows
 }
 
 export const fetchRunning = () => readOthers<RunningStatement>(QUERIES.running, MAX_LISTED);
-export const fetchSessions = () => readOthers<Session>(QUERIES.sessions, MAX_LISTED);
+export const fetchSessions = async () => (await readOthers<Session>(QUERIES.sessions, MAX_LISTED)).filter((session) => !isOwnRequest(session));
 export const fetchLocks = () => read<Lock>(QUERIES.locks, MAX_LISTED);
 export const fetchTotals = () => readOthers<StatementTotals>(QUERIES.totals, MAX_TOTALS);
 export const fetchStorage = () => read<TableStorage>(QUERIES.storage, MAX_TABLES);
+
+/**
+ * The rows of `raftduck.queries` without a statement, which would show in the gateway's rates. Unlike a query's result,
+ * it has notes about the gateways that did not answer.
+ */
+export async function fetchOverview(): Promise<{ running: RunningStatement[]; notes: string[] }> {
+  const { queries, notes = [] } = await getJson<{ queries: RunningStatement[]; notes?: string[] }>("v1/queries", AbortSignal.timeout(TIMEOUT_MILLIS));
+  return { running: queries.filter((query) => !isOwn(query)), notes };
+}
+
+/** In system tables, the ids of views begin here. */
+const FIRST_VIEW_ID = 2 ** 32;
+
+/** The id of the table or materialized view in the catalog's list. */
+export const listedId = ({ table_id }: TableStorage) => (table_id >= FIRST_VIEW_ID ? FIRST_VIEW_ID - table_id : table_id);
 
 /** Whether the gateway's release lacks the table that was read. */
 export const isMissingTable = (problem?: Problem) => problem?.code === "not_supported";

@@ -19,6 +19,7 @@ async function open(name: string) {
 const textOf = async (locator: Locator) => (await locator.innerText()).replace(/\s+/g, " ").trim();
 
 test("a blocked statement is counted, names its blocker, and can be cancelled", { skip }, async () => {
+  gateway.notes = ["1 gateway has not answered"];
   const { page, errors, region } = await open("Cluster");
   await page.getByText("1 waiting").waitFor();
   await page.getByRole("link", { name: "2 statements of yours running" }).click();
@@ -27,6 +28,7 @@ test("a blocked statement is counted, names its blocker, and can be cancelled", 
     await textOf(row),
     "Cancel UPDATE flights SET dest = '<img src=x>' WHERE tailnum = 'N101DL' bob 7302 gateway-1 <b>billing</b> 10.0.8.4 12.3 s a row lock blocked by eve 4177",
   );
+  await page.getByText("Some activity is missing: 1 gateway has not answered").waitFor();
   await region("Costliest statements").getByText("48,211").waitFor();
   assert.doesNotMatch(await textOf(page.getByRole("main")), /raftduck\./, "the page lists its own queries");
   await assertAccessible(page, "activity");
