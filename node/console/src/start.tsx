@@ -2,14 +2,14 @@
 
 import { useMemo } from "preact/hooks";
 import type { Table } from "./api.ts";
-import { catalog, MAX_AUTO_COUNTED, tableSizes } from "./catalog.ts";
+import { catalog, MAX_AUTO_COUNTED, tableSizes, totalBytes } from "./catalog.ts";
 import { Icon } from "./icon.tsx";
 import { MODIFIER_KEY } from "./shortcuts.tsx";
 import { queueFiles } from "./load.tsx";
 import { sampleFile } from "./sample.ts";
 import { mayLoad } from "./role.ts";
 import { FileButton } from "./sidebar.tsx";
-import { formatQuantity } from "./values.ts";
+import { formatBytes, formatQuantity } from "./values.ts";
 
 /** Maximum number of suggested tables. */
 const MAX_SUGGESTIONS = 6;
@@ -24,7 +24,7 @@ export function StartScreen(props: Props) {
   if (!tables) return <div class="results" />;
   return (
     <section class="results start" aria-label="Begin">
-      {tables.length === 0 ? mayLoad() && <FirstUse /> : <Suggestions tables={tables} {...props} />}
+      {tables.length > 0 ? <Suggestions tables={tables} {...props} /> : mayLoad() ? <FirstUse /> : <NothingToRead />}
     </section>
   );
 }
@@ -39,6 +39,16 @@ function FirstUse() {
         <FileButton label="Choose a file" primary />
         <button type="button" onClick={() => queueFiles([sampleFile()])}>Try sample data</button>
       </div>
+    </div>
+  );
+}
+
+function NothingToRead() {
+  return (
+    <div class="first-use">
+      <Icon name="table" />
+      <h2>There is no table that you may read yet</h2>
+      <p>Ask an admin to load one, or to grant you <code>SELECT</code> on one. A query without tables works already: try <code>SELECT 42</code>.</p>
     </div>
   );
 }
@@ -63,6 +73,7 @@ function Suggestions({ tables, onRows, onChart }: Props & { tables: Table[] }) {
             <small>
               {rows(table) !== undefined && `${formatQuantity(rows(table)!, "row")}, `}
               {formatQuantity(table.columns.length, "column")}
+              {totalBytes(table) !== undefined && `, ${formatBytes(totalBytes(table)!)}`}
             </small>
             <div>
               <button type="button" onClick={() => onChart(table)}><Icon name="chart" /> Chart</button>
