@@ -95,12 +95,13 @@ export function findErrorSpan(sql: string, detail: string, offset?: number): Spa
 }
 
 /**
- * Whether a statement changes nothing, judging by its keywords. A WITH clause may come before a change. A word right
+ * Whether a statement changes nothing, judging by its keywords. WITH or EXPLAIN ANALYZE may precede a change. A word right
  * after a quote, as in `kind = 'delete'`, is none.
  */
 export const isQuery = (text: string) =>
   beginsWith(text, /^(select|with|from|values|table|show|describe|explain|pivot|unpivot|summarize|desc)\b/i) &&
-  !(beginsWith(text, /^with\b/i) && /(?<!['"])\b(insert|update|delete)\b/i.test(text));
+  !(beginsWith(text, /^with\b/i) && /(?<!['"])\b(insert|update|delete)\b/i.test(text)) &&
+  !(beginsWith(text, /^explain\b/i) && /\banalyze\b/i.test(text) && /(?<!['"])\b(insert|update|delete|merge|truncate|create)\b/i.test(text));
 
 function beginsWith(text: string, words: RegExp): boolean {
   // Skip one space, bracket or comment at a time. A single expression for all takes for ever on a line of dashes.

@@ -226,7 +226,8 @@ impl Session {
     /// Every statement for the database passes here.
     fn request(&self, statement: &Statement, params: Params, options: &Options) -> Result<StatementRequest, Problem> {
         self.require(if statement.advances_sequences() { Role::Write } else { statement.required_role() })?;
-        if let Some(ParsedStatement::Select { explain: Some(_), .. }) = statement.head().map(Arc::as_ref)
+        if let Some(ParsedStatement::Select { explain: Some(_), .. } | ParsedStatement::ExplainWrite(_)) =
+            statement.head().map(Arc::as_ref)
             && self.0.bearer.scope.is_some()
         {
             // A plan names and counts the rows behind a view.

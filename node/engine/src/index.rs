@@ -137,6 +137,14 @@ impl Indexes {
         self.built.lock().values().map(|segments| segments.bytes()).sum()
     }
 
+    pub(crate) fn bytes_by_table(&self) -> BTreeMap<TableId, u64> {
+        let mut bytes = BTreeMap::new();
+        for ((id, _), segments) in self.built.lock().iter() {
+            *bytes.entry(id.table).or_default() += segments.bytes();
+        }
+        bytes
+    }
+
     pub(crate) fn remove(&self, is_gone: impl Fn(IndexId, PartitionId) -> bool) -> io::Result<()> {
         let gone = Vec::from_iter(self.built.lock().extract_if(.., |(id, part), _| is_gone(*id, *part)));
         gone.into_iter().try_for_each(|((id, part), _)| remove(&self.path(id, part)))

@@ -37,7 +37,7 @@ pub use store::inspect::{StoreContents, inspect};
 pub use store::layout::{Compaction, IndexKeys, SortKeys, TableIndexes};
 pub use store::opening::OpenError;
 pub use store::options::{HaltHook, MAX_GATHER_BYTES, StoreOptions};
-pub use store::size::TableSize;
+pub use store::size::{TableSize, TableUsage};
 pub use store::state::{Applied, Partition};
 pub use store::stats::EngineStats;
 pub use store::{ApplyError, Store};

@@ -239,6 +239,8 @@ pub struct Statement {
     pub memory_bytes: Option<u64>,
     /// Distinguishes the clients that send statements, so that none of them keeps the others waiting. 0 if unknown.
     pub caller: u64,
+    /// The gateway's number for the statement that this is a part of. 0 if unknown.
+    pub number: u64,
     /// How long it may take, including the wait for its turn and for its reader.
     pub timeout: Duration,
     /// Tables for which the answer also contains the last entry of each partition that changed them.

@@ -239,7 +239,7 @@ impl Client {
         self.get(self.url(path::CLUSTER)).await
     }
 
-    /// The queries that are running on the gateway.
+    /// The queries that are running on all gateways.
     pub async fn queries(&self) -> Result<QueriesAnswer, ClientError> {
         self.get(self.url(path::QUERIES)).await
     }
@@ -262,6 +262,11 @@ impl Client {
     pub async fn metrics(&self) -> Result<String, ClientError> {
         let response = send(self.call(self.http.get(self.url(path::METRICS)), "text/plain")).await?;
         Ok(String::from_utf8_lossy(&read_body(response).await?).into_owned())
+    }
+
+    /// The response to a GET of an API path, with all its fields, also those that this release does not know.
+    pub async fn json(&self, path: &str) -> Result<serde_json::Value, ClientError> {
+        self.get(self.url(path)).await
     }
 
     async fn get<T: DeserializeOwned>(&self, url: Url) -> Result<T, ClientError> {
@@ -402,7 +407,11 @@ fn is_read_only(sql: &str) -> bool {
     match words.next().filter(|_| begins) {
         // The clause may come before a statement that writes.
         Some(word) if is_one_of(word, &["with"]) => !words.any(|word| is_one_of(word, &["insert", "update", "delete"])),
-        Some(word) => is_one_of(word, &["select", "from", "explain", "values", "describe", "show"]),
+        // With ANALYZE, it runs such a statement.
+        Some(word) if is_one_of(word, &["explain"]) => {
+            !words.any(|word| is_one_of(word, &["insert", "update", "delete", "merge", "truncate", "create"]))
+        }
+        Some(word) => is_one_of(word, &["select", "from", "values", "describe", "show"]),
         None => false,
     }
 }

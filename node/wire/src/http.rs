@@ -50,7 +50,7 @@ pub use keys::{
 };
 pub use login::{DeviceCode, IssuerAnswer, LoginAnswer, LoginRequest, PASSWORD_TOKEN, UserAnswer};
 pub use problem::{Problem, WriteOutcome, WriteState};
-pub use queries::{CancelAnswer, QueriesAnswer, QueryInfo, Statistics};
+pub use queries::{CancelAnswer, QueriesAnswer, QueryInfo, Statistics, TerminateAnswer};
 pub use queues::{JobTotals, QueueInfo, QueueSettings, QueuesAnswer, Rate};
 pub use schedules::{STATEMENTS, Schedule, ScheduleInfo, StatementJob};
 pub use transactions::{BeginRequest, OpenedTransaction};
@@ -93,6 +93,8 @@ pub mod path {
     pub const QUERIES: &str = "/v1/queries";
     /// One running query.
     pub const QUERY: &str = "/v1/queries/{id}";
+    /// One session, of any protocol.
+    pub const SESSION: &str = "/v1/sessions/{pid}";
     /// One key's value. A key may contain slashes.
     pub const KEY: &str = "/v1/kv/{*key}";
     /// Keys with their values, and transactions on them.
@@ -149,6 +151,8 @@ pub mod header {
     /// The number of rows in a response whose body does not contain it. Short responses have it as a header, others as
     /// a trailer.
     pub const ROW_COUNT: &str = "x-raftduck-row-count";
+    /// A warning about a result with rows. There may be several.
+    pub const WARNING: &str = "x-raftduck-warning";
     /// `true` if `max_rows` truncated a response whose body cannot say so. A header or trailer, as above.
     pub const TRUNCATED: &str = "x-raftduck-truncated";
     /// The request's cost: a [`super::Statistics`] as JSON. A header or trailer, as above.

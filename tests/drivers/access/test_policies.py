@@ -46,6 +46,8 @@ def test_no_predicate_meets_a_hidden_row(new_user):
         "INSERT INTO notes VALUES (2, 'ann', '') ON CONFLICT (id) DO UPDATE SET note = '' WHERE notes.note::int > 0",
         "INSERT OR REPLACE INTO notes VALUES (2, 'ann', '')",
         "EXPLAIN ANALYZE FROM notes",
+        "EXPLAIN ANALYZE DELETE FROM notes",
+        "EXPLAIN INSERT INTO notes SELECT * FROM notes",
         "SELECT stats(note) FROM notes",
     ]:
         with pytest.raises((Denied, psycopg.NotSupportedError)) as refusal:

@@ -54,6 +54,7 @@ CASES = [
         others("INSERT") + " ON t",
         "INSERT INTO t VALUES (1, 1)",
         "INSERT INTO t SELECT 1, 1",
+        "EXPLAIN INSERT INTO t VALUES (1, 1)",
         "MERGE INTO t USING (SELECT 7 AS n) s ON id = n WHEN NOT MATCHED THEN INSERT VALUES (n, n)",
         call("copy", "COPY t FROM STDIN", "1\t1\n"),
         call("ingest", "t", id=[1], v=[1]),

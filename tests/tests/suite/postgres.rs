@@ -3,10 +3,12 @@
 mod activity;
 mod cancel;
 mod ddl;
+mod explain;
 mod idle;
 mod isolation;
 mod locks;
 mod messages;
+mod sessions;
 mod splits;
 mod transactions;
 

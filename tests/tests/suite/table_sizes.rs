@@ -33,7 +33,8 @@ async fn sizes_follow_writes_at_once_and_show_only_what_the_caller_may_read() ->
     ]);
     let found = rows(&admin, sizes).await?;
     ensure!(found == expected, "{found}");
-    let sums = "SELECT total_bytes = table_bytes + history_bytes + index_bytes, round(all_replicas_bytes / total_bytes) = 3
+    let sums =
+        "SELECT total_bytes = table_bytes + history_bytes + index_bytes, round(all_replicas_bytes / total_bytes) = 3
                 FROM raftduck.table_sizes WHERE table_name = 'loaded'";
     let found = rows(&admin, sums).await?;
     ensure!(found == json!([[true, true]]), "{found}");

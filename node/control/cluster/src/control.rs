@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use anyhow::Context;
 use raftduck_duckdb::resources::query_processes;
@@ -25,10 +25,11 @@ use crate::catalog::scope::Scope;
 use crate::catalog::temporary::TemporarySchemas;
 use crate::history_holds::{self, HistoryHolds};
 use crate::insert_queue::InsertQueues;
+use crate::keeper::Party;
 use crate::metrics::Metrics;
 use crate::query_log::entries::QueryLog;
 use crate::route::Router;
-use crate::running::RunningQueries;
+use crate::running::{ListedSession, Running};
 use crate::scratch::ScratchPool;
 use crate::table_locks::TableLocks;
 use crate::view::{self, ClusterView, Stores, ViewTask};
@@ -43,6 +44,8 @@ pub struct Control {
     pub actor: Option<Arc<Rights>>,
     /// That of the statement to which it belongs.
     waiter: Option<Arc<Waiter>>,
+    /// The session under which its transactions and waits are listed.
+    pub(crate) session: Weak<ListedSession>,
 }
 
 impl Deref for Control {
@@ -55,7 +58,7 @@ impl Deref for Control {
 
 impl From<Shared> for Control {
     fn from(shared: Shared) -> Self {
-        Self { shared: Arc::new(shared), transaction: None, actor: None, waiter: None }
+        Self { shared: Arc::new(shared), transaction: None, actor: None, waiter: None, session: Weak::new() }
     }
 }
 
@@ -83,7 +86,7 @@ pub struct Shared {
     pub answers: AnswerMemory,
     pub(crate) query_log: QueryLog,
     pub metrics: Arc<Metrics>,
-    pub running: Arc<RunningQueries>,
+    pub running: Arc<Running>,
     /// The memory limit of statements in this process and its children together, in bytes.
     pub memory_bytes: u64,
     pub process_shares: ProcessShares,
@@ -102,7 +105,7 @@ impl Control {
         let scratch = ScratchPool::open(config.threads).context("a scratch database cannot be opened")?;
         let stores = Arc::new(Stores::new(config.credential.clone()));
         let metrics = Arc::new(Metrics::new().context("the metrics cannot be set up")?);
-        let running = Arc::new(RunningQueries::default());
+        let running = Arc::new(Running::new(config.name.clone()));
         let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop.clone());
         let shared = Shared {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
@@ -144,6 +147,22 @@ impl Control {
     /// A handle that belongs to no transaction.
     pub fn outside(&self) -> Self {
         Self { transaction: None, ..self.clone() }
+    }
+
+    /// A handle outside of any transaction, for the work of a session.
+    pub fn for_session(&self, session: &Arc<ListedSession>) -> Self {
+        Self { session: Arc::downgrade(session), ..self.outside() }
+    }
+
+    /// A handle for work that several sessions share, and none of them may end.
+    pub(crate) fn without_session(&self) -> Self {
+        Self { session: Weak::new(), ..self.with_waiter(None) }
+    }
+
+    pub(crate) fn note_transaction(&self, party: Party) {
+        if let Some(session) = self.session.upgrade() {
+            session.note_transaction(party);
+        }
     }
 
     /// A handle for one statement or request. That keeps its places in the queues until the last copy is dropped.

@@ -171,6 +171,7 @@ impl Transaction {
     }
 
     fn keep(&self, coordinator: Coordinator) -> Arc<Mutex<Coordinator>> {
+        self.control.note_transaction(Party { id: coordinator.id(), state: self.state.clone() });
         let coordinator = Arc::new(Mutex::new(coordinator));
         tokio::spawn(self.keeper(coordinator.clone()).run());
         coordinator

@@ -199,6 +199,7 @@ pub fn required_role(head: &ParsedStatement) -> Role {
         | ParsedStatement::CreateType { .. }
         | ParsedStatement::AlterOptions { .. }
         | ParsedStatement::AlterTable(_) => Role::Admin,
+        ParsedStatement::ExplainWrite(head) => required_role(&head.write),
     }
 }
 

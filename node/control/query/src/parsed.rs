@@ -33,13 +33,16 @@ pub enum StatementKind {
 impl Statement {
     pub fn parse(sql: &str) -> Result<Self, Problem> {
         let is_of_catalog = |statement: &SessionStatement| matches!(statement, SessionStatement::Show(Some(name)) if settings::canonical_name(name).is_none());
-        let (sql, locks) = take_locking_clauses(sql).map_err(refusal)?;
+        let (sql, mut locks) = take_locking_clauses(sql).map_err(refusal)?;
         let sql = &*sql;
         let of_session = SessionStatement::parse(sql).map_err(refusal)?;
         let (tag, kind) = match of_session.filter(|statement| !is_of_catalog(statement)) {
             Some(statement) => (statement.tag().into(), StatementKind::Session(statement)),
             None => {
                 let head = classify(sql).map_err(refusal)?;
+                if only_plans_write(&head) {
+                    locks = TableLocks::default();
+                }
                 (tag(sql, &head), StatementKind::Database(head.into()))
             }
         };
@@ -64,6 +67,12 @@ impl Statement {
         &self.tag
     }
 
+    /// The same for the rows that it returns. Those of an EXPLAIN ANALYZE are not the ones that it has written.
+    pub fn result_tag(&self) -> &str {
+        let is_plan = matches!(self.head().map(Arc::as_ref), Some(ParsedStatement::ExplainWrite(_)));
+        if is_plan { "SELECT" } else { self.tag() }
+    }
+
     pub fn head(&self) -> Option<&Arc<ParsedStatement>> {
         if let StatementKind::Database(head) = &self.kind { Some(head) } else { None }
     }
@@ -78,7 +87,7 @@ impl Statement {
     }
 
     pub fn is_read_only(&self) -> bool {
-        self.required_role() == Role::Read
+        self.required_role() == Role::Read || self.head().is_some_and(|head| only_plans_write(head))
     }
 
     /// Whether it returns rows and changes nothing.
@@ -118,8 +127,14 @@ impl Statement {
     }
 }
 
+/// Such an EXPLAIN needs the rights of its write, but runs like a query.
+fn only_plans_write(head: &ParsedStatement) -> bool {
+    matches!(head, ParsedStatement::ExplainWrite(explained) if !explained.runs())
+}
+
 fn returns_rows(head: &ParsedStatement) -> bool {
     match head {
+        ParsedStatement::ExplainWrite(_) => true,
         ParsedStatement::InsertValues(insert) | ParsedStatement::InsertSelect(insert) => !insert.returning.is_empty(),
         ParsedStatement::Change(change) => !change.returning.is_empty(),
         ParsedStatement::Access(statement) => statement.returns_rows(),
@@ -153,7 +168,9 @@ fn tag(sql: &str, head: &ParsedStatement) -> Arc<str> {
     match (head, first.as_str()) {
         (ParsedStatement::Access(statement), _) if statement.tag != "ALTER" => statement.tag.into(),
         (ParsedStatement::WithWrites(with), _) => tag(sql, &with.main),
-        _ if required_role(head) == Role::Read => "SELECT".into(),
+        // The logs have to show what it does.
+        (ParsedStatement::ExplainWrite(explained), _) if explained.runs() => tag(&explained.sql, &explained.write),
+        _ if required_role(head) == Role::Read || only_plans_write(head) => "SELECT".into(),
         (_, "CREATE" | "DROP" | "ALTER" | "UNDROP" | "REFRESH") => format!("{first} {}", kind()).into(),
         (_, "TRUNCATE") => "TRUNCATE TABLE".into(),
         (ParsedStatement::InsertValues(_) | ParsedStatement::InsertSelect(_), _) => "INSERT".into(),

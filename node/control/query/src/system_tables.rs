@@ -33,6 +33,7 @@ mod access;
 mod activity;
 mod definitions;
 mod listing;
+mod sizes;
 
 pub use definitions::find;
 use definitions::{INFORMATION_SCHEMA, Source};
@@ -49,7 +50,7 @@ const PIECE_BYTES: usize = 1 << 20;
 /// Whether a statement may name a system table that shows the catalog.
 pub fn may_name_catalog(sql: &str) -> bool {
     let names = [INFORMATION_SCHEMA, "duckdb_", "dropped_tables", "materialized_views", ".macros", ".types"];
-    let mut names = names.into_iter().chain([".roles", ".grants", ".policies", ".tokens", ".audit_log"]);
+    let mut names = names.into_iter().chain([".roles", ".grants", ".policies", ".tokens", ".audit_log", "table_sizes"]);
     names.any(|name| mentions(sql, name))
 }
 
@@ -132,8 +133,10 @@ pub(crate) async fn send_rows(
         Source::Catalog(listing) => {
             let catalog = asked.call.visible_catalog(&control.view().meta);
             let lister = Lister::new(&catalog, asked.call.database, known.schema == INFORMATION_SCHEMA);
+            let lister = lister.with_row_counts(Box::pin(sizes::row_counts(work, &catalog, table)).await);
             rows.send(lister.rows(listing)).await?;
         }
+        Source::TableSizes => rows.send(Box::pin(sizes::rows(work, table)).await.into_iter().map(of)).await?,
         Source::Access(listing) => rows.send(access::rows(work, listing).into_iter().map(of)).await?,
         Source::MaterializedViews => rows.send(Box::pin(work.view_statuses()).await?.into_iter().map(of)).await?,
         Source::Schedules => {

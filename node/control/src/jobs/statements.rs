@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use raftduck_cluster::control::Control;
 use raftduck_cluster::query_log::Logged;
+use raftduck_cluster::running::SessionStatus;
 use raftduck_cluster::view::ClusterView;
 use raftduck_cluster::write_error::WriteError;
 use raftduck_jobs::{Call, JobId, Reply, Request};
@@ -215,17 +216,31 @@ async fn run_logged(runner: &Runner, id: JobId, job: &JobInfo, cancelled: Cancel
     let payload = payload_of(job)?;
     let author = author::bearer_of(&runner.control, runner.statements.tokens.as_ref(), id, job).await?;
     payload.check_export(&author)?;
-    let mut context = RequestContext { cancelled, ..payload.context(author) };
+    let session = runner.control.running.open(&author, "job", SessionStatus::default);
+    let mut context = payload.context(author);
     let logged = Logged::begin(&runner.control, &context.bearer, "job", payload.statement.tag(), &payload.sql);
-    let logged = logged.of_request(&job.id, &context.meter);
+    let mut logged = logged.of_request(&job.id, &context.meter);
+    let listed = logged.list_in(&session);
+    context.cancelled = listed.cancelled.clone();
     context.objects = logged.objects.clone();
-    let outcome = run_statement(runner, job, &payload, context).await;
+    let control = runner.control.for_session(&session);
+    let mut work = pin!(run_statement(runner, &control, job, &payload, context));
+    let outcome = tokio::select! {
+        outcome = &mut work => outcome,
+        () = cancelled.cancelled() => {
+            session.cancel();
+            work.await
+        }
+        // A query ends only when it is dropped.
+        () = listed.cancelled.cancelled(), if !payload.writes => Err(StatementError::Cancelled.into()),
+    };
     logged.end(outcome.as_ref().map(|result| result.get("rows").and_then(Value::as_u64)));
     outcome
 }
 
 async fn run_statement(
     runner: &Runner,
+    control: &Control,
     job: &JobInfo,
     payload: &Payload,
     mut context: RequestContext,
@@ -247,7 +262,7 @@ async fn run_statement(
         ..context
     };
     let asked = StatementRequest::new(&payload.statement, params, &Options::default(), call)?;
-    let answer = match (statement::run(&runner.control, &runner.statements, &asked).await?, export) {
+    let answer = match (statement::run(control, &runner.statements, &asked).await?, export) {
         (StatementOutcome::Answer(answer), Some(file)) => return file.write(answer).await,
         // A payload has no query without a file.
         (StatementOutcome::Answer(_), None) => Ok(Value::Null),

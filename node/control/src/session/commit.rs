@@ -40,7 +40,7 @@ impl Session {
     pub(crate) fn waiting(&self, asked: Option<&StatementRequest>) -> Control {
         let own = self.in_transaction(|open| open.started.as_ref()?.party()).flatten();
         let parties = own.into_iter().chain(self.advisory_party()).collect();
-        let cancelled = asked.map_or_else(|| self.0.cancelled.lock().clone(), |asked| asked.call.cancelled.clone());
+        let cancelled = asked.map_or_else(|| self.0.listed.cancelled(), |asked| asked.call.cancelled.clone());
         let settings = asked.map_or_else(|| self.0.state.lock().settings(), |it| it.call.settings.clone());
         self.control().for_statement(WaitOptions {
             lock_timeout: settings.lock_timeout(),
@@ -62,7 +62,7 @@ impl Session {
 
     /// None outside of a transaction, and below level 9.
     pub(super) fn started(&self) -> Option<Arc<Transaction>> {
-        let (control, caller) = (&self.gateway().control, self.bearer().caller.number());
+        let (control, caller) = (&self.listed_control(), self.bearer().caller.number());
         self.in_transaction(|open| {
             if open.started.is_none() && self.has_transactions() {
                 open.started = Some(Arc::new(match open.key {
@@ -194,7 +194,7 @@ impl Session {
 
     /// Notes a table that the statement has created with ON COMMIT DROP. Outside of a transaction, it is dropped at once.
     pub(super) async fn drop_at_commit(&self, asked: &StatementRequest) -> Result<(), Problem> {
-        let (ParsedStatement::CreateTable(head) | ParsedStatement::CreateTableAs(head)) = &*asked.head else {
+        let (ParsedStatement::CreateTable(head) | ParsedStatement::CreateTableAs(head)) = asked.head.executed() else {
             return Ok(());
         };
         let meta = self.control().view().meta.clone();

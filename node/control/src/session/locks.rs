@@ -150,7 +150,7 @@ impl Session {
     }
 
     fn new_holder(&self) -> Arc<Transaction> {
-        Arc::new(Transaction::new(&self.gateway().control, self.bearer().caller.number(), None))
+        Arc::new(Transaction::new(&self.listed_control(), self.bearer().caller.number(), None))
     }
 
     /// Returns false if another session holds it, unless this one `waits`.

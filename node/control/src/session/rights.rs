@@ -56,7 +56,7 @@ impl Session {
 
     /// The gateway outside of any transaction, which changes the catalog as the session's role.
     pub(crate) fn acting(&self) -> Control {
-        let mut control = self.gateway().control.outside();
+        let mut control = self.listed_control();
         control.actor = self.bearer().acting.as_ref().map(|acting| acting.rights.clone());
         control
     }

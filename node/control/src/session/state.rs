@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use raftduck_cluster::transaction::{self, CommitKey};
 use raftduck_query::StatementRequest;
 use raftduck_request::problem::{Code, Problem};
@@ -42,6 +43,7 @@ struct Scoped {
 pub(super) struct Transaction {
     /// Whether it began with BEGIN, and not by the rules of a protocol.
     pub is_explicit: bool,
+    pub began: Timestamp,
     pub has_failed: bool,
     /// Whether the client knows that some of its statements cannot be undone.
     pub is_warned: bool,
@@ -119,8 +121,11 @@ impl State {
 
     /// The open transaction, or a new implicit one.
     pub(super) fn begin(&mut self) -> &mut Transaction {
-        self.transaction
-            .get_or_insert_with(|| Transaction { settings_before: self.settings.clone(), ..Transaction::default() })
+        self.transaction.get_or_insert_with(|| Transaction {
+            began: Timestamp::now(),
+            settings_before: self.settings.clone(),
+            ..Transaction::default()
+        })
     }
 
     /// Ends the transaction. Unless it is committed, the settings are as before it.

@@ -70,6 +70,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<BoxStream<'
         max_rows: (request.max_rows > 0).then_some(request.max_rows),
         memory_bytes: (request.memory_bytes > 0).then_some(request.memory_bytes),
         caller: request.caller,
+        number: request.statement,
         timeout: Duration::ZERO,
         watched: request.watched.into_iter().map(TableId).collect(),
         accepts_cached: request.accepts_cached,

@@ -124,7 +124,9 @@ impl Calls {
         let Credentials { token, user, session } = Credentials::of(request.headers());
         let forwarded_for =
             request.headers().get_all("x-forwarded-for").iter().next_back().map(|value| value.as_bytes());
-        let attempt = Attempt { protocol: "flight", peer: Peer::new(self.address, forwarded_for), user: user.clone() };
+        let agent = request.headers().get("user-agent").map(|value| value.as_bytes());
+        let peer = Peer::new(self.address, forwarded_for).with_agent(agent);
+        let attempt = Attempt { protocol: "flight", peer, user: user.clone() };
         let bearer = gateway.log_in(attempt, token.as_deref()).await.map_err(status::of)?;
         let user = user.filter(|_| bearer.login.as_ref().is_some_and(|login| login.credential == Credential::Password));
         self.last_bearer.send_replace(Some(bearer.clone()));

@@ -42,6 +42,7 @@ pub(super) fn layer(origins: &[String]) -> Option<CorsLayer> {
     ]);
     let mut read = ours(&[APPLIED, LEADER_HEARD_MS, MISSING_PARTITIONS, REQUEST_ID, ROW_COUNT, STATISTICS, TRUNCATED]);
     read.extend([header::ETAG, header::RETRY_AFTER]);
+    read.extend(ours(&[raftduck_wire::http::header::WARNING]));
     let layer = CorsLayer::new()
         .allow_origin(allowed)
         .allow_methods([Method::GET, Method::POST, Method::PUT, Method::DELETE])

@@ -14,7 +14,8 @@ pub(crate) fn attempt(request: &Request) -> Attempt {
     let (headers, address) = (request.headers(), request.extensions().get::<Option<SocketAddr>>());
     let forwarded_for = headers.get_all("x-forwarded-for").iter().next_back().map(|value| value.as_bytes());
     let user = authorization(headers).and_then(basic).and_then(|(name, _)| String::from_utf8(name?).ok());
-    Attempt { protocol: "http", peer: Peer::new(address.copied().flatten(), forwarded_for), user }
+    let agent = headers.get(header::USER_AGENT).map(|value| value.as_bytes());
+    Attempt { protocol: "http", peer: Peer::new(address.copied().flatten(), forwarded_for).with_agent(agent), user }
 }
 
 pub fn token(headers: &HeaderMap) -> Option<Vec<u8>> {

@@ -7,12 +7,12 @@ use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, header};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use raftduck_control::caller::{Bearer, Caller, Role};
 use raftduck_control::keys::changes::{Kind, Watcher};
-use raftduck_control::{Code, Problem};
+use raftduck_control::{Code, Problem, Session};
 use raftduck_model::kv::KeyEvent;
 use raftduck_model::limits;
 use raftduck_wire::http::KeyWatchRequest;
@@ -46,14 +46,20 @@ pub(super) async fn watch_keys(State(app): State<App>, Names(name): Names<String
     };
     // A client that reconnects sends the same body, but has received more events since.
     let after = last_event(request.headers())?.max(after);
-    let watching = session(&request)?.watch_keys(&text, exact, after).await?;
-    answer(&app, bearer(&request), Kind::Keys, text, watching)
+    let session = session(&request)?;
+    let watching = session.watch_keys(&text, exact, after).await?;
+    Ok(until_terminated(&session, answer(&app, bearer(&request), Kind::Keys, text, watching)?))
 }
 
 pub(super) async fn of_jobs(State(app): State<App>, Names(queue): Names<String>, request: Request) -> Answered {
     let (session, after) = (session(&request)?, last_event(request.headers())?);
     let watching = session.watch_jobs(&queue, after).await?;
-    answer(&app, bearer(&request), Kind::Jobs, queue, watching)
+    Ok(until_terminated(&session, answer(&app, bearer(&request), Kind::Jobs, queue, watching)?))
+}
+
+fn until_terminated(session: &Session, events: Response) -> Response {
+    let terminated = session.terminated().cancelled_owned();
+    events.map(|body| Body::from_stream(body.into_data_stream().take_until(terminated)))
 }
 
 fn last_event(headers: &HeaderMap) -> Result<Option<u64>, Problem> {

@@ -165,6 +165,7 @@ fn routes_without_bodies() -> Routes {
         .get(path::STORES, stores::stores, stores::about())
         .get(path::QUERIES, queries::all, queries::about_all())
         .delete(path::QUERY, queries::cancel, queries::about_cancel())
+        .delete(path::SESSION, queries::terminate, queries::about_terminate())
         .put(path::TRANSACTION, transactions::renew, transactions::about_renew())
         .delete(path::TRANSACTION, transactions::roll_back, transactions::about_roll_back())
         .post(path::COMMIT, transactions::commit, transactions::about_commit())

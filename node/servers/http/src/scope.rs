@@ -35,7 +35,8 @@ pub(super) async fn check(bearer: &Bearer, request: &mut Request) -> Result<(), 
             | path::TABLES
             | path::TABLE
             | path::QUERIES
-            | path::QUERY,
+            | path::QUERY
+            | path::SESSION,
             _,
         ) if bearer.has_tables() => {
             return Ok(());

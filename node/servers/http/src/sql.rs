@@ -2,6 +2,7 @@
 
 use axum::Extension;
 use axum::extract::{Request, State};
+use axum::http::HeaderValue;
 use axum::response::IntoResponse;
 use raftduck_control::answer::Answer;
 use raftduck_control::caller::{Reservation, Role};
@@ -24,6 +25,9 @@ use super::{Answered, App, RequestOrigin, bad, body, json, render, sender, sessi
 mod statement_body;
 
 use statement_body::StatementBody;
+
+/// Proxies refuse a response with a large head.
+const MOST_WARNINGS: usize = 4;
 
 /// The largest body: a statement in JSON with every character escaped, and its parameters.
 const REQUEST_BYTES: usize = 8 * limits::STATEMENT_BYTES;
@@ -117,9 +121,19 @@ impl ResponseOptions {
     }
 
     async fn respond(self, app: &App, outcome: Outcome, numbers: Numbers) -> Answered {
-        let notes = self.origin.session.take_notices().into_iter().map(|notice| notice.message);
+        let notices = self.origin.session.take_notices();
+        let notes = notices.iter().map(|notice| notice.message.clone());
         match outcome {
-            Outcome::Answer(answer) => self.rows(app, answer, numbers).await,
+            Outcome::Answer(answer) => {
+                let mut response = self.rows(app, answer, numbers).await?;
+                for warning in notices.iter().filter(|notice| notice.is_warning).take(MOST_WARNINGS) {
+                    let text = format!("{:.300}", warning.message).replace(|c: char| !c.is_ascii_graphic(), " ");
+                    if let Ok(text) = HeaderValue::try_from(text) {
+                        response.headers_mut().append(raftduck_wire::http::header::WARNING, text);
+                    }
+                }
+                Ok(response)
+            }
             Outcome::Done(mut answer) => {
                 answer.notes.extend(notes);
                 Ok((Extension(ExemptFromLimit), json(&answer)).into_response())

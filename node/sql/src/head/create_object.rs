@@ -113,12 +113,13 @@ impl Parser<'_> {
     fn create_extension(&mut self) -> Result<CatalogStatement, HeadError> {
         self.take_phrase("IF NOT EXISTS");
         let name = self.name("an extension's name")?;
-        if !["pgcrypto", "plpgsql", "uuid-ossp"].iter().any(|known| name.eq_ignore_ascii_case(known)) {
+        let built_in = ["pg_stat_statements", "pgcrypto", "plpgsql", "uuid-ossp"];
+        if !built_in.iter().any(|known| name.eq_ignore_ascii_case(known)) {
             return Err(self
                 .refuse(&format!("the extension {name:.60}"), "there are no extensions: use the built-in functions"));
         }
         self.at = self.tokens.len();
-        let notice = "CREATE EXTENSION has no effect: there are no extensions, but gen_random_uuid() is built in";
+        let notice = "CREATE EXTENSION has no effect: gen_random_uuid() and pg_stat_statements are built in";
         Ok(CatalogStatement::Ignored { tag: "CREATE EXTENSION", notice })
     }
 

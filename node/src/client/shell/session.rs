@@ -55,6 +55,7 @@ fn returns_rows(sql: &str) -> bool {
 
 fn writes_nothing(sql: &str) -> bool {
     match classify(sql) {
+        Ok(ParsedStatement::ExplainWrite(head)) => !head.runs(),
         Ok(head) => matches!(
             head,
             ParsedStatement::Select { .. } | ParsedStatement::ShowTables { .. } | ParsedStatement::Describe { .. }

@@ -242,6 +242,7 @@ fn only_statements_that_just_read_are_always_retried() {
     for sql in ["SELECT 1", " (select 1)", "WITH a AS (SELECT 1) SELECT 2", "FROM t"] {
         assert!(is_read_only(sql), "{sql}");
     }
+    assert!(is_read_only("EXPLAIN ANALYZE FROM t") && !is_read_only("EXPLAIN ANALYZE TRUNCATE t"));
     let with = "WITH a AS (SELECT 1) DELETE FROM t";
     for sql in ["INSERT INTO t VALUES (1)", "CREATE TABLE t (a INT)", with, "selection", "/* c */ SELECT 1", ""] {
         assert!(!is_read_only(sql), "{sql}");

@@ -243,6 +243,7 @@ mod tests {
             max_rows: None,
             memory_bytes: None,
             caller: 0,
+            number: 0,
             timeout: Duration::from_secs(60),
             accepts_cached: false,
             watched: Vec::new(),

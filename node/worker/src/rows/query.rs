@@ -73,7 +73,7 @@ pub(crate) async fn query(
         max_rows: statement.max_rows,
         memory_bytes: statement.memory_bytes,
         caller: statement.caller,
-        statement: 0,
+        statement: statement.number,
         timeout: statement.timeout.saturating_sub(started.elapsed()),
     };
     let mut changed_before = None;

@@ -19,8 +19,8 @@ use raftduck_wire::proto::store::{
     KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame,
     QueryLogBatch, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest,
     ReadIndexResponse, ReadQueryLogRequest, TableSizeRequest, TableSizeResponse, TellCancelResponse,
-    TransferLeaderRequest, TransferLeaderResponse, VacuumRequest, VacuumResponse, WatchKeysRequest, WatchRequest,
-    WatchUpdate,
+    TransferLeaderRequest, TransferLeaderResponse, UsageRequest, UsageResponse, VacuumRequest, VacuumResponse,
+    WatchKeysRequest, WatchRequest, WatchUpdate,
 };
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -29,7 +29,7 @@ use crate::exchange;
 use crate::join::Worker;
 use crate::server::activity::running_queries;
 use crate::server::backup;
-use crate::server::figures::figures;
+use crate::server::figures::{figures, usage};
 use crate::server::query_log::QueryLog;
 use crate::server::relay::Relay;
 use crate::store::Store;
@@ -222,6 +222,10 @@ impl store_server::Store for StoreService {
         let TableSize { bytes, rows, distinct } = size.map_err(|error| Status::unavailable(error.to_string()))?;
         let distinct = distinct.into_iter().map(|(column, count)| (column.0, count)).collect();
         Ok(Response::new(TableSizeResponse { bytes, rows, distinct }))
+    }
+
+    async fn usage(&self, request: Request<UsageRequest>) -> Result<Response<UsageResponse>, Status> {
+        usage(self.store()?, request.into_inner()).await.map(Response::new)
     }
 
     async fn vacuum(&self, _: Request<VacuumRequest>) -> Result<Response<VacuumResponse>, Status> {

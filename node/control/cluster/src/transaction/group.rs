@@ -50,7 +50,7 @@ impl<'a> Insert<'a> {
             match control.insert_queues.add(table, mode, key.home, member) {
                 Place::Alone(turn) => return GroupOutcome::Alone(turn),
                 Place::First { lone, waiting } => {
-                    _ = tokio::spawn(run_rounds(control.with_waiter(None), table.id, lone, waiting))
+                    _ = tokio::spawn(run_rounds(control.without_session(), table.id, lone, waiting))
                 }
                 Place::Behind => {}
             }

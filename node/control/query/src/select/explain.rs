@@ -16,6 +16,8 @@ use crate::gather::for_each_batch;
 use crate::prepare::{EarlyStep, Query};
 use crate::{StatementError, StatementRequest};
 
+mod write;
+
 /// A plan's line is indented by this many spaces for each line that it belongs to.
 const INDENT: usize = 2;
 

@@ -20,6 +20,7 @@ pub(crate) enum Source {
     Transactions,
     Sources,
     MaterializedViews,
+    TableSizes,
     Catalog(Listing),
     Access(AccessListing),
 }
@@ -245,6 +246,12 @@ const TABLES: &[SystemTable] = &[
         Source::Activity(ActivityListing::Statements),
         "user_name, shape_id BIGINT, sql, calls BIGINT, errors BIGINT, total_ms DOUBLE, min_ms DOUBLE, max_ms DOUBLE, \
          mean_ms DOUBLE, stddev_ms DOUBLE, rows BIGINT, rows_read BIGINT, last_at TIMESTAMP",
+    ),
+    own(
+        "table_sizes",
+        Source::TableSizes,
+        "table_id BIGINT, schema_name, table_name, rows BIGINT, table_bytes BIGINT, history_bytes BIGINT, \
+         index_bytes BIGINT, total_bytes BIGINT, all_replicas_bytes BIGINT",
     ),
 ];
 

@@ -134,7 +134,7 @@ impl Connection {
                             cursor.read_ahead(&self.cursor_memory);
                             return self.client.socket.send(PortalSuspended::new());
                         }
-                        counted_tag(query.statement.tag(), rows)
+                        counted_tag(query.statement.result_tag(), rows)
                     }
                     State::Bound(_) => return Err(Error::internal("the statement has not started")),
                 }

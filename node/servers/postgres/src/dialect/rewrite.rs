@@ -19,6 +19,7 @@ mod special_calls;
 use std::collections::HashSet;
 use std::ops::Range;
 
+use raftduck_sql::head::explained_write_offset;
 use raftduck_sql::token::{Kind, scan};
 
 use super::context::Context;
@@ -46,7 +47,12 @@ const RECORDS: [&str; 4] = ["json_to_record", "json_to_recordset", "jsonb_to_rec
 const HIDDEN_COLUMNS: [&str; 2] = ["last_value", "tableoid"];
 
 pub(crate) fn translate(sql: &str, literals: Literals<'_>, context: Context<'_>) -> Result<Translation> {
-    let tokens = if sql.len() > MAX_STATEMENT_BYTES { Vec::new() } else { term::tokens(sql) };
+    let mut tokens = if sql.len() > MAX_STATEMENT_BYTES { Vec::new() } else { term::tokens(sql) };
+    // EXPLAIN ANALYZE runs its write, which has to mean the same as alone.
+    let explained = explained_write_offset(sql);
+    if let Some(offset) = explained {
+        tokens.retain(|token| token.offset >= offset);
+    }
     let terms = term::parse(sql, &tokens)?;
     if let Some(definition) = function::as_macro(sql, &terms, context)? {
         let translation = translate(&definition, literals, context).map_err(|error| error.shifted(None))?;
@@ -99,6 +105,10 @@ pub(crate) fn translate(sql: &str, literals: Literals<'_>, context: Context<'_>)
     if !state.translation.inputs.is_empty() {
         let is_named = |name: &&str| tokens.iter().any(|token| token.kind == Kind::Text && has_word(token.text, name));
         state.translation.schema_names = ["main", "public"].into_iter().filter(is_named).collect();
+    }
+    if explained.is_some() {
+        // The result is a plan, whatever the write returns.
+        state.translation.result.clear();
     }
     let used = scan(&sql).filter(|token| token.kind == Kind::Parameter).map(|token| token.text);
     let used_parameters = parameter_numbers(used).map(|number| number.to_string()).collect();

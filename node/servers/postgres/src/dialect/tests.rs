@@ -44,6 +44,14 @@ fn duckdbs_own_syntax_and_names_like_functions_stay() {
 }
 
 #[test]
+fn an_explained_write_is_translated_like_the_write() {
+    for write in ["INSERT INTO t VALUES (a::float)", "CREATE UNLOGGED TABLE t AS SELECT a::float", "TRUNCATE t CASCADE"]
+    {
+        assert_eq!(sql(&format!("EXPLAIN (ANALYZE) {write}")), format!("EXPLAIN (ANALYZE) {}", sql(write)));
+    }
+}
+
+#[test]
 fn types_and_constants_mean_what_they_do_in_postgres() {
     for (text, expected) in [
         ("VALUES (a::float, CAST(b AS pg_catalog.jsonb[]))", "VALUES (a::DOUBLE, CAST(b AS JSON[]))"),

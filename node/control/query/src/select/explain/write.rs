@@ -20,7 +20,12 @@ impl Execution<'_> {
 
     /// The plan of a write that has just ended, and the answers that its meter has traced. These are apart from the
     /// plan, since a write may run several queries. The last row has its `outcome`, with the number of written rows.
-    pub fn analyzed_write(self, plan: &[String], outcome: &str, written: Option<u64>) -> Result<Answer, StatementError> {
+    pub fn analyzed_write(
+        self,
+        plan: &[String],
+        outcome: &str,
+        written: Option<u64>,
+    ) -> Result<Answer, StatementError> {
         let (view, meter) = (self.control.view(), &self.asked.call.meter);
         let line = |text: &String| Row {
             depth: (text.len() - text.trim_start().len()) / INDENT,

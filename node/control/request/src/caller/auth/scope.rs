@@ -84,8 +84,17 @@ impl Pattern {
 }
 
 /// Their rows depend on who asks.
-const SYSTEM_TABLES: [&str; 5] =
-    ["information_schema.*", "pg_catalog.*", "system.*", "raftduck.queries", "raftduck.query_log"];
+const SYSTEM_TABLES: [&str; 9] = [
+    "information_schema.*",
+    "pg_catalog.*",
+    "system.*",
+    "raftduck.queries",
+    "raftduck.query_log",
+    "raftduck.table_sizes",
+    "raftduck.sessions",
+    "raftduck.locks",
+    "raftduck.statements",
+];
 
 /// Parses `table`, `schema.table` or `schema.*`.
 fn name_pattern(text: &str) -> Option<NamePattern> {

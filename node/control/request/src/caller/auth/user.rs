@@ -37,15 +37,27 @@ pub enum Credential {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Peer {
     pub address: Option<IpAddr>,
+    pub port: Option<u16>,
     /// The header `X-Forwarded-For`, which anybody can send.
     pub forwarded_for: Option<Arc<str>>,
+    /// The beginning of the header `User-Agent`.
+    pub agent: Option<Arc<str>>,
 }
 
 impl Peer {
     pub fn new(address: Option<SocketAddr>, forwarded_for: Option<&[u8]>) -> Self {
         // Proxies append, so the end is what can be trusted most.
         let end = |list: &[u8]| String::from_utf8_lossy(&list[list.len().saturating_sub(200)..]).into();
-        Self { address: address.map(|address| address.ip().to_canonical()), forwarded_for: forwarded_for.map(end) }
+        Self {
+            address: address.map(|address| address.ip().to_canonical()),
+            port: address.map(|address| address.port()),
+            forwarded_for: forwarded_for.map(end),
+            agent: None,
+        }
+    }
+
+    pub fn with_agent(self, agent: Option<&[u8]>) -> Self {
+        Self { agent: agent.map(|text| String::from_utf8_lossy(&text[..text.len().min(200)]).into()), ..self }
     }
 }
 
