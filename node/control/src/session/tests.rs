@@ -8,6 +8,7 @@ use raftduck_model::kv::{self, Change, Expiry};
 use raftduck_request::answer::{record_batch, string_array};
 use raftduck_request::caller::Auth;
 use raftduck_wire::http::{Consistency, JobState, STATEMENTS};
+use tokio_util::sync::CancellationToken;
 
 use super::*;
 

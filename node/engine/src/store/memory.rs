@@ -98,7 +98,7 @@ impl Shared {
         let mut used = 0;
         for _ in 0..USAGE_TRIES {
             used = memory_usage(connection)?.held;
-            if used + needed <= self.memory.bytes() {
+            if used + needed <= self.memory.current_bytes() {
                 return Ok(());
             }
         }

@@ -53,7 +53,7 @@ impl MemoryLimit {
         Self { state: Mutex::new(state), query_bytes: AtomicU64::new(0) }
     }
 
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn current_bytes(&self) -> u64 {
         self.state.lock().set_bytes
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use futures::stream::{self, Stream, StreamExt};
+use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use raftduck_engine::Store;
 use raftduck_model::{LogIndex, PartitionId, TableId};
@@ -25,7 +25,7 @@ use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use self::key::CacheKey;
-use super::{bounds, frame};
+use super::bounds;
 
 /// The most bytes that one cached answer may take.
 const ANSWER_BYTES: usize = 64 << 10;
@@ -227,7 +227,11 @@ mod tests {
     use raftduck_wire::proto::store::QueryStart;
 
     use super::super::query::query;
+    use futures::stream;
+    use raftduck_replica::QueryOutcome;
+
     use super::*;
+    use crate::rows::frame;
 
     const ALL_BYTES: usize = 4 << 20;
 
@@ -317,7 +321,8 @@ mod tests {
         cache_answer(answers.lock(&statement).await.unwrap(), 1).await;
         let found = query(&engine, &answers, statement).await.unwrap();
         assert!(!found.without_rows, "the store was asked, which has no such table");
-        assert_eq!(found.frames.collect::<Vec<_>>().await.len(), 3);
+        let QueryOutcome::Frames(frames) = found.outcome.await else { panic!("it began again") };
+        assert_eq!(frames.collect::<Vec<_>>().await.len(), 3);
     }
 
     #[tokio::test]

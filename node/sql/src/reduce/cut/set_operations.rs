@@ -1,7 +1,7 @@
 //! Makes an EXCEPT or INTERSECT the subquery of a SELECT, which the other passes can split.
 
 use super::Splitter;
-use crate::ast::{Expr, Modifier, NodeMut, Query, Select, SetOperation, Star, Visit};
+use crate::ast::{Expr, Modifier, NodeMut, Select, SetOperation, Star, Visit};
 use crate::node::{select, subquery};
 use crate::reduce::names::result_columns;
 use crate::reduce::table_refs::table_names_in;
