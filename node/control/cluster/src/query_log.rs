@@ -33,6 +33,7 @@ mod shape;
 mod text;
 
 use entries::{Entry, Unsent};
+use shape::Shape;
 
 const TEXT_BYTES: usize = 1_000;
 /// About the size of a batch before it is compressed.
@@ -79,11 +80,12 @@ pub fn is_for_table(kind: &str) -> bool {
 
 impl Logged {
     pub fn begin(control: &Arc<Control>, bearer: &Bearer, protocol: &str, kind: &str, sql: &str) -> Self {
-        let sql = text::redacted(sql);
+        let mut shape = Shape::default();
+        let sql = text::condensed(&text::redacted(sql), |token| shape.push(token));
         let shape = match kind {
             "SQL" | "REQUEST" | "ENQUEUE" | "SCHEDULE" | "DROP SCHEDULE" => None,
             _ if is_for_table(kind) => Some(format!("{kind} {}", abridged(&sql))),
-            _ => Some(shape::shape(&sql)),
+            _ => Some(shape.text),
         };
         let entry = Entry {
             caller: bearer.caller.number(),
@@ -91,7 +93,7 @@ impl Logged {
             token: bearer.name().to_owned(),
             protocol: protocol.to_owned(),
             kind: abridged(kind),
-            sql: text::condensed(&sql),
+            sql,
             outcome: Code::Cancelled.as_str().to_owned(),
             gateway: control.name.clone(),
             ..Entry::default()

@@ -1,30 +1,35 @@
 //! The shape of a statement: its text without what varies between the runs of one line in a program.
 
-use raftduck_sql::token::{Kind, Token, scan};
+use raftduck_sql::token::{Kind, Token};
 
 /// The rest of a longer shape is left out.
 const MOST_BYTES: usize = 64 << 10;
 
 /// Constants and parameters become `?`, and comments and repeated white space are dropped. A list after IN has one
 /// `?`, and equal rows of VALUES become one.
-pub(super) fn shape(sql: &str) -> String {
-    let (mut text, mut is_spaced) = (String::new(), false);
-    // Where each open parenthesis is.
-    let mut groups = Vec::new();
-    for token in scan(sql) {
-        if text.len() >= MOST_BYTES {
-            break;
-        } else if token.kind == Kind::Blank || token.is_symbol(';') {
-            is_spaced = true;
-            continue;
+#[derive(Default)]
+pub(super) struct Shape {
+    pub text: String,
+    is_spaced: bool,
+    /// Where each open parenthesis is.
+    groups: Vec<usize>,
+}
+
+impl Shape {
+    /// Adds the statement's next token.
+    pub(super) fn push(&mut self, token: &Token<'_>) {
+        let Self { text, is_spaced, groups } = self;
+        if text.len() >= MOST_BYTES || token.kind == Kind::Blank || token.is_symbol(';') {
+            *is_spaced = true;
+            return;
         }
         let is_tight = text.is_empty() || text.ends_with('(') || token.is_symbol(',') || token.is_symbol(')');
-        if (std::mem::take(&mut is_spaced) || text.ends_with(',')) && !is_tight {
+        if (std::mem::take(is_spaced) || text.ends_with(',')) && !is_tight {
             text.push(' ');
         }
-        if is_constant(&token, &text) {
-            push_constant(&mut text);
-            continue;
+        if is_constant(token, text) {
+            push_constant(text);
+            return;
         }
         text.push_str(token.text);
         if token.is_symbol('(') {
@@ -36,7 +41,6 @@ pub(super) fn shape(sql: &str) -> String {
             text.truncate(before.len());
         }
     }
-    text
 }
 
 fn is_constant(token: &Token<'_>, before: &str) -> bool {
@@ -66,6 +70,21 @@ fn push_constant(text: &mut String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::query_log::text::condensed;
+
+    fn shape(sql: &str) -> String {
+        let mut shape = Shape::default();
+        condensed(sql, |token| shape.push(token));
+        shape.text
+    }
+
+    #[test]
+    fn a_long_insert_has_the_shape_of_a_short_one() {
+        for rows in [0, 200, 9_000] {
+            let sql = format!("INSERT INTO t VALUES {}(2, 'b') ON CONFLICT DO NOTHING", "(1, 'a'), ".repeat(rows));
+            assert_eq!(shape(&sql), "INSERT INTO t VALUES (?, ?) ON CONFLICT DO NOTHING");
+        }
+    }
 
     #[test]
     fn a_shape_has_no_constants_and_does_not_depend_on_their_number() {

@@ -23,11 +23,14 @@ pub(super) fn redacted(sql: &str) -> Cow<'_, str> {
 
 /// A long statement loses its comments, its repeated white space and the ends of long constants. If it is still long,
 /// its beginning is followed by `…` and by each further word and name, once.
-pub(super) fn condensed(sql: &str) -> String {
+///
+/// `visit` gets all tokens, so that a megabyte of VALUES is not lexed again for its shape.
+pub(super) fn condensed(sql: &str, visit: impl FnMut(&Token<'_>)) -> String {
+    let mut tokens = scan(sql).inspect(visit);
     if sql.len() <= VERBATIM_BYTES {
+        tokens.for_each(drop);
         return sql.to_owned();
     }
-    let mut tokens = scan(sql);
     let (mut text, mut strings_may_name) = (String::new(), false);
     let mut may_name = |token: &Token<'_>| {
         strings_may_name |= token.kind == Kind::Word && BEFORE_NAMES.iter().any(|word| token.is_word(word));
@@ -62,6 +65,10 @@ fn push(text: &mut String, token: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn condensed(sql: &str) -> String {
+        super::condensed(sql, |_| {})
+    }
 
     #[test]
     fn a_short_statement_stays_as_it_is() {
