@@ -49,6 +49,20 @@ async fn an_idle_blocker_is_found_and_terminated_from_another_gateway() -> Resul
 
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn each_table_and_materialized_view_has_its_own_size() -> Result<()> {
+    let (_cluster, client, _) = start(1).await?;
+    // Both kinds count their ids from the same number on.
+    for name in ["u", "v"] {
+        let create = format!("CREATE MATERIALIZED VIEW {name} WITH (refresh = 'manual') AS SELECT DISTINCT a FROM t");
+        client.batch_execute(&create).await?;
+    }
+    let sizes = "SELECT relname, pg_total_relation_size(oid) > 0 FROM pg_class WHERE relkind IN ('r', 'm')
+                 AND relname IN ('t', 'u', 'v') ORDER BY 1";
+    wait_for(&client, sizes, "t|t u|t v|t").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn only_the_rows_of_an_executed_query_terminate_sessions() -> Result<()> {
     let cluster = super::start().await?;
     let (admin, target, mut stream) = (connect(&cluster).await?, connect(&cluster).await?, logged_in(&cluster).await?);
