@@ -36,7 +36,7 @@ mod listing;
 mod sizes;
 
 pub use definitions::find;
-use definitions::{INFORMATION_SCHEMA, Source};
+use definitions::{ActivityListing, INFORMATION_SCHEMA, Source};
 use listing::Lister;
 use raftduck_cluster::transaction::{self, OpenTransaction};
 use raftduck_model::meta::Meta;
@@ -90,15 +90,16 @@ pub(crate) async fn send_rows(
             };
             rows.send(status::cluster(&control.view()).partitions.into_iter().map(partition)).await?;
         }
-        Source::Activity(listing) => rows.send(activity::rows(work, listing).await.into_iter()).await?,
+        Source::Activity(listing) => {
+            // Earlier releases let any statement read `queries`.
+            if !matches!(listing, ActivityListing::Queries) {
+                check_has_token(asked, known.name)?;
+            }
+            rows.send(activity::rows(work, listing).await.into_iter()).await?;
+        }
         Source::QueryLog => {
             control.view().meta.require(Feature::QueryLog)?;
-            if matches!(asked.call.bearer.caller, Caller::Jobs | Caller::Views) {
-                return Err(StatementError::refused(
-                    "the rows of raftduck.query_log depend on the token, and this statement runs without one",
-                    "copy them with a schedule; add a schedule of an earlier release again, so that it has an author",
-                ));
-            }
+            check_has_token(asked, known.name)?;
             let (mut log, only) = (query_log::Reader::open(control).await, asked.call.bearer.sees_only());
             while let Some(mut entries) = log.next().await {
                 entries.retain(|entry| only.is_none_or(|caller| caller.number() == entry.caller));
@@ -143,6 +144,17 @@ pub(crate) async fn send_rows(
             rows.send_keys(reader, &kv::SCHEDULES, |found| parse_schedule(&found.key, &found.value).map(schedule))
                 .await?
         }
+    }
+    Ok(())
+}
+
+/// Refuses a table of the caller's own rows to a materialized view, and to a job without an author.
+fn check_has_token(asked: &StatementRequest, table: &str) -> Result<(), StatementError> {
+    if matches!(asked.call.bearer.caller, Caller::Jobs | Caller::Views) {
+        return Err(StatementError::refused(
+            format!("the rows of raftduck.{table} depend on the token, and this statement runs without one"),
+            "copy them with a schedule; add a schedule of an earlier release again, so that it has an author",
+        ));
     }
     Ok(())
 }

@@ -60,7 +60,7 @@ pub(super) enum Listing {
 
 pub(super) struct SystemTable {
     pub schema: &'static str,
-    name: &'static str,
+    pub name: &'static str,
     pub source: Source,
     /// As in a CREATE TABLE. A column without a type is VARCHAR.
     columns: &'static str,
