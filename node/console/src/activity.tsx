@@ -4,7 +4,7 @@ import { request } from "./api.ts";
 import { POLL_MILLIS } from "./cluster-state.ts";
 import { Listing, toSeconds, useChange } from "./listing.tsx";
 import { hasRole } from "./role.ts";
-import { type Client, fetchLocks, fetchOverview, fetchRunning, fetchSessions, fetchTotals, isMissingTable, type Lock, MAX_LISTED, type RunningStatement, type Session, type StatementTotals, type Waiting } from "./system-tables.ts";
+import { type Client, fetchLocks, fetchOverview, fetchRunning, fetchSessions, fetchTotals, isMissingTable, type Listed, type Lock, MAX_LISTED, type RunningStatement, type Session, type StatementTotals, type Waiting } from "./system-tables.ts";
 import { type Fetched, usePolled } from "./use-fetched.ts";
 import { formatBytes, formatCount, formatMillis, formatQuantity } from "./values.ts";
 
@@ -13,12 +13,16 @@ const TOTALS_POLL_MILLIS = 10_000;
 
 const WAITS: Record<string, string> = { lock: "a lock", row: "a row lock", slot: "a query slot", memory: "memory" };
 
+function useListed<T>(fetch: () => Promise<Listed<T>>, millis: number) {
+  const { value, ...rest } = usePolled(fetch, millis);
+  return { ...rest, value: value?.rows, notes: value?.notes ?? [] };
+}
+
 export function ActivityPage() {
-  const running = usePolled(fetchRunning, POLL_MILLIS);
-  const sessions = usePolled(fetchSessions, POLL_MILLIS);
-  const locks = usePolled(fetchLocks, POLL_MILLIS);
-  const totals = usePolled(fetchTotals, TOTALS_POLL_MILLIS);
-  const overview = usePolled(fetchOverview, POLL_MILLIS);
+  const running = useListed(fetchRunning, POLL_MILLIS);
+  const sessions = useListed(fetchSessions, POLL_MILLIS);
+  const locks = useListed(fetchLocks, POLL_MILLIS);
+  const totals = useListed(fetchTotals, TOTALS_POLL_MILLIS);
   const [refusal, change] = useChange(() => [running, sessions, locks].forEach((list) => list.retry()));
   const cancel = ({ id }: RunningStatement) => change(request(`v1/queries/${encodeURIComponent(id)}`, { method: "DELETE" }));
   const end = ({ pid, user_name }: Session) => {
@@ -34,7 +38,7 @@ export function ActivityPage() {
       {[running, sessions, locks].some(({ value }) => value?.length === MAX_LISTED) && (
         <p class="note">Each list ends after {MAX_LISTED} rows. Query <code>raftduck.queries</code>, <code>raftduck.sessions</code> or <code>raftduck.locks</code> for all.</p>
       )}
-      <MissingGateways notes={overview.value?.notes} />
+      <MissingGateways notes={[...new Set([running, sessions, locks, totals].flatMap(({ notes }) => notes))]} />
       <RunningStatements fetched={running} sessions={known} onCancel={cancel} />
       {[sessions, locks, totals].some(({ problem }) => isMissingTable(problem)) ? (
         <p class="note">This gateway runs an earlier release. Upgrade it to see users, waits, sessions, locks and the costliest statements.</p>

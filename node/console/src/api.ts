@@ -45,6 +45,8 @@ export interface QueryResult {
   is_partial: boolean;
   missing_partitions?: number[];
   truncated?: boolean;
+  /** Its warnings, which `readAnswer` takes from the headers. */
+  notes?: string[];
   elapsed_ms: number;
 }
 
@@ -311,8 +313,12 @@ export async function runStatement(text: string, signal?: AbortSignal, params?: 
   return answer;
 }
 
-export const readAnswer = (text: string, response: Response) =>
-  readResult(text, response, async () => JSON.parse(await readLimited(response)) as StatementResult);
+export async function readAnswer(text: string, response: Response): Promise<StatementResult> {
+  const answer = await readResult(text, response, async () => JSON.parse(await readLimited(response)) as StatementResult);
+  // fetch joins several headers of one name with commas.
+  const warnings = response.headers.get("x-raftduck-warning");
+  return warnings ? { ...answer, notes: [warnings] } : answer;
+}
 
 /** Reads a body as text, up to the size that a page can hold. */
 async function readLimited(response: Response): Promise<string> {

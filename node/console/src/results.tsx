@@ -25,7 +25,7 @@ const VIEWS: Record<View, string> = { table: "Table", chart: "Chart", summary: "
 export function Results({ tab, outcome }: { tab: Tab; outcome: Outcome }) {
   return (
     <section class="results" aria-label="Result">
-      {outcome.state === "answered" && <Notes notes={outcome.notes} />}
+      {outcome.state === "answered" && <Notes notes={[...outcome.notes, ...(outcome.answer.notes ?? [])]} />}
       <OutcomeView tab={tab} outcome={outcome} />
     </section>
   );
@@ -45,7 +45,7 @@ function OutcomeView({ tab, outcome }: { tab: Tab; outcome: Outcome }) {
       return <Failed tab={tab} outcome={outcome} />;
     case "answered":
       if (isRows(outcome.answer)) return <RowsResult tab={tab} answer={outcome.answer} sql={outcome.sql} params={outcome.params} />;
-      return <><Notes notes={outcome.answer.notes ?? []} /><ChangeResult answer={outcome.answer} /></>;
+      return <ChangeResult answer={outcome.answer} />;
   }
 }
 

@@ -1,6 +1,6 @@
 // Reads the system tables about running work and the sizes of tables.
 
-import { getJson, type Problem, type QueryResult, toRecords } from "./api.ts";
+import { getJson, type Problem, type QueryResult, readAnswer, request, toRecords } from "./api.ts";
 
 /** Who runs a session or statement. */
 export interface Client {
@@ -78,26 +78,27 @@ const MAX_TABLES = 10_000;
 /** After this, an error replaces a list that is no longer current. */
 const TIMEOUT_MILLIS = 10_000;
 
-async function read<T>(sql: string, maxRows: number): Promise<T[]> {
-  const options = new URLSearchParams({ sql, format: "json", max_rows: String(maxRows) });
-  return toRecords<T>(await getJson<QueryResult>(`v1/sql?${options}`, AbortSignal.timeout(TIMEOUT_MILLIS)));
+export interface Listed<T> {
+  rows: T[];
+  /** About the gateways and workers whose rows are missing. */
+  notes: string[];
 }
 
-/** Leaves out the queries of all open consoles. */
-async function readOthers<T extends { sql: string | null }>(sql: string, maxRows: number): Promise<T[]> {
-  return (await read<T>(sql, maxRows + MAX_OWN)).filter((row) => !isOwn(row)).slice(0, maxRows);
+/** Leaves out the rows that `isHidden` accepts. */
+async function read<T>(sql: string, maxRows: number, isHidden?: (row: T) => boolean): Promise<Listed<T>> {
+  const options = new URLSearchParams({ sql, format: "json", max_rows: String(maxRows + (isHidden ? MAX_OWN : 0)) });
+  const response = await request(`v1/sql?${options}`, { signal: AbortSignal.timeout(TIMEOUT_MILLIS) });
+  const result = (await readAnswer(sql, response)) as QueryResult;
+  return { rows: toRecords<T>(result).filter((row) => !isHidden?.(row)).slice(0, maxRows), notes: result.notes ?? [] };
 }
 
-export const fetchRunning = () => readOthers<RunningStatement>(QUERIES.running, MAX_LISTED);
-export const fetchSessions = async () => (await readOthers<Session>(QUERIES.sessions, MAX_LISTED)).filter((session) => !isOwnRequest(session));
+export const fetchRunning = () => read<RunningStatement>(QUERIES.running, MAX_LISTED, isOwn);
+export const fetchSessions = () => read<Session>(QUERIES.sessions, MAX_LISTED, (session) => isOwn(session) || isOwnRequest(session));
 export const fetchLocks = () => read<Lock>(QUERIES.locks, MAX_LISTED);
-export const fetchTotals = () => readOthers<StatementTotals>(QUERIES.totals, MAX_TOTALS);
-export const fetchStorage = () => read<TableStorage>(QUERIES.storage, MAX_TABLES);
+export const fetchTotals = () => read<StatementTotals>(QUERIES.totals, MAX_TOTALS, isOwn);
+export const fetchStorage = async () => (await read<TableStorage>(QUERIES.storage, MAX_TABLES)).rows;
 
-/**
- * The rows of `raftduck.queries` without a statement, which would show in the gateway's rates. Unlike a query's result,
- * it has notes about the gateways that did not answer.
- */
+/** The rows of `raftduck.queries` without a statement, which would show in the gateway's rates. */
 export async function fetchOverview(): Promise<{ running: RunningStatement[]; notes: string[] }> {
   const { queries, notes = [] } = await getJson<{ queries: RunningStatement[]; notes?: string[] }>("v1/queries", AbortSignal.timeout(TIMEOUT_MILLIS));
   return { running: queries.filter((query) => !isOwn(query)), notes };

@@ -7,7 +7,7 @@ import { sampleActivity } from "./activity.ts";
 import { assertAccessible, openConsole, signIn, skip } from "./browser.ts";
 import { browser, gateway } from "./session.ts";
 
-beforeEach(() => void (skip || (gateway.systemTables = sampleActivity())));
+beforeEach(() => void (skip || Object.assign(gateway, { systemTables: sampleActivity(), notes: undefined })));
 
 async function open(name: string) {
   const { page, errors } = await openConsole(browser, gateway.url);
@@ -39,6 +39,15 @@ test("a blocked statement is counted, names its blocker, and can be cancelled", 
   await row.getByRole("button", { name: "Cancel" }).click();
   await row.waitFor({ state: "detached" });
   assert.deepEqual(errors, []);
+  await page.close();
+});
+
+test("the warning of a query is shown with its rows", { skip }, async () => {
+  gateway.notes = ["the gateway b is missing"];
+  const { page, region } = await open("Query");
+  await page.locator(".cm-content").fill("FROM flights");
+  await page.keyboard.press("Control+Enter");
+  await region("Result").getByText("the gateway b is missing").waitFor();
   await page.close();
 });
 

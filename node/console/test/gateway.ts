@@ -112,6 +112,7 @@ export async function startFakeGateway({ port = 0, prefix = "", empty = false } 
     if (isReader && request.method !== "GET" && path !== "/v1/sql") return problem(response, 403, "forbidden", "this needs a token of the role write");
     const named = /^\/v1\/tables\/([^/]+)(\/rows)?$/.exec(path);
     const held = named && gateway.tables.find(({ table }) => table.name === named[1]);
+    if (path === "/v1/sql" && gateway.notes) response.setHeader("x-raftduck-warning", gateway.notes);
     if (path === "/v1/sql" && request.method === "GET") {
       const result = readSystemTable(gateway.systemTables, url.searchParams.get("sql")!);
       return result ? json(response, result) : problem(response, 400, "not_supported", "that table is not here");

@@ -38,8 +38,7 @@ pub(crate) async fn run(
     for (part, answer) in PARTS.iter().zip(answers) {
         match answer {
             Ok(answer) => {
-                let note = if answer.is_truncated() { " (only the first rows)" } else { "" };
-                writeln!(summary, "{:<24} {}{note}", part.file, part.content)?;
+                writeln!(summary, "{:<24} {}{}", part.file, part.content, answer.note())?;
                 archive.add(part.file, &answer.scrubbed(&names))?;
             }
             Err(failure) => writeln!(summary, "{:<24} MISSING: {}", part.file, failure.reason())?,

@@ -37,6 +37,7 @@ pub use changes::{Changes, ChangesItem};
 pub use events::Events;
 pub use jobs::JobAction;
 pub use keys::KeyIs;
+pub use statements::warnings;
 
 use reply::{read_body, read_json, send};
 

@@ -383,6 +383,9 @@ async fn a_request_has_an_id_and_figures_and_a_token_its_own_queries() -> Result
         let reply = ann.sql("SELECT 1", media::JSON).header("origin", origin).send().await?;
         ensure!(reply.status() == 200 && header_value(&reply, allowed) == answer, "{origin}: {reply:?}");
     }
+    let reply = ann.sql("SELECT 1", media::JSON).header("origin", "https://app.example").send().await?;
+    let exposed = header_value(&reply, "access-control-expose-headers");
+    ensure!(exposed.is_some_and(|names| names.contains(header::WARNING)), "{reply:?}");
     let closed = preflight(&Gateway::new(cluster.url(), TOKEN), "https://app.example").send().await?;
     ensure!(!closed.status().is_success() && header_value(&closed, allowed).is_none(), "{closed:?}");
     Ok(())

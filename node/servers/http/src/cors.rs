@@ -8,7 +8,7 @@ use axum::http::{HeaderName, HeaderValue, Method, header};
 use raftduck_control::{Code, Problem};
 use raftduck_wire::http::header::{
     APPLIED, IDEMPOTENCY_KEY, LEADER_HEARD_MS, LOAD_ID, MISSING_PARTITIONS, REQUEST_ID, ROW_COUNT, STATISTICS,
-    TRUNCATED,
+    TRUNCATED, WARNING,
 };
 use tower_http::cors::{AllowOrigin, CorsLayer};
 
@@ -40,9 +40,9 @@ pub(super) fn layer(origins: &[String]) -> Option<CorsLayer> {
         header::CONTENT_ENCODING,
         header::CONTENT_TYPE,
     ]);
-    let mut read = ours(&[APPLIED, LEADER_HEARD_MS, MISSING_PARTITIONS, REQUEST_ID, ROW_COUNT, STATISTICS, TRUNCATED]);
+    let mut read =
+        ours(&[APPLIED, LEADER_HEARD_MS, MISSING_PARTITIONS, REQUEST_ID, ROW_COUNT, STATISTICS, TRUNCATED, WARNING]);
     read.extend([header::ETAG, header::RETRY_AFTER]);
-    read.extend(ours(&[raftduck_wire::http::header::WARNING]));
     let layer = CorsLayer::new()
         .allow_origin(allowed)
         .allow_methods([Method::GET, Method::POST, Method::PUT, Method::DELETE])

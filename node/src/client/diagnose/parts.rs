@@ -77,13 +77,16 @@ impl Part {
             |sql: &str| SqlRequest { timeout_ms: Some(patience.as_millis() as u64), ..SqlRequest::new(sql) };
         Ok(match self.source {
             Source::Get(path) => Answer::Json(client.json(path).await?),
-            Source::Query(sql) => Answer::Rows(Box::new(client.query(&statement(sql)).await?)),
+            Source::Query(sql) => {
+                let (answer, warnings) = client.statement_with_warnings::<SqlAnswer>(&statement(sql), None).await?;
+                Answer::Rows { answer: Box::new(answer), has_warnings: !warnings.is_empty() }
+            }
             Source::Version => Answer::Json(json!({"version": client.json(path::OPENAPI).await?["info"]["version"]})),
             Source::Settings => {
                 let mut settings = client.query(&statement("SHOW ALL")).await?;
                 // Names with a dot are those of applications, whose values policies compare with rows.
                 settings.rows.retain(|row| row.first().and_then(Value::as_str).is_some_and(|name| !name.contains('.')));
-                Answer::Rows(Box::new(settings))
+                Answer::Rows { answer: Box::new(settings), has_warnings: false }
             }
             Source::Metrics => Answer::Metrics(client.metrics().await?),
             Source::Schema => {
@@ -97,7 +100,10 @@ impl Part {
 /// A part as the gateway has sent it.
 pub(super) enum Answer {
     Json(Value),
-    Rows(Box<SqlAnswer>),
+    Rows {
+        answer: Box<SqlAnswer>,
+        has_warnings: bool,
+    },
     /// Their labels have no values from requests.
     Metrics(String),
     Schema(String),
@@ -108,8 +114,13 @@ impl Answer {
         if let Self::Schema(sql) = self { Some(sql) } else { None }
     }
 
-    pub(super) fn is_truncated(&self) -> bool {
-        matches!(self, Self::Rows(answer) if answer.truncated)
+    /// What the summary says if rows are missing. A warning's own text may quote an error.
+    pub(super) fn note(&self) -> &'static str {
+        match self {
+            Self::Rows { has_warnings: true, .. } => " (incomplete: not all gateways or workers have reported)",
+            Self::Rows { answer, .. } if answer.truncated => " (only the first rows)",
+            _ => "",
+        }
     }
 
     /// The text of its file.
@@ -118,7 +129,7 @@ impl Answer {
             Self::Metrics(text) => return text,
             Self::Schema(sql) => return scrub::definitions(&sql),
             Self::Json(value) => value,
-            Self::Rows(answer) => {
+            Self::Rows { answer, .. } => {
                 let SqlAnswer { columns, rows, .. } = *answer;
                 let fields = || columns.iter().map(|column| column.name.clone());
                 rows.into_iter().map(|row| Value::Object(Map::from_iter(fields().zip(row)))).collect()

@@ -6,7 +6,7 @@ use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use raftduck_sql::session::{SessionStatement, split_script};
 use raftduck_sql::{ParsedStatement, classify};
 use raftduck_terminal::escape_chars;
-use raftduck_wire::client::Client;
+use raftduck_wire::client::{Client, warnings};
 use raftduck_wire::http::{DdlAnswer, Partial, RowsAnswer, SqlAnswer, SqlRequest, Statistics, TablesAnswer, header};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
@@ -86,7 +86,7 @@ impl Session {
         let with_statement = |error| StatementError::new(sql, error);
         let params = self.params.clone();
         let request = SqlRequest { timeout_ms: self.timeout_ms, params, ..SqlRequest::new(sql) };
-        let statistics = match self.format.media_type().filter(|_| has_rows) {
+        let (statistics, warned) = match self.format.media_type().filter(|_| has_rows) {
             Some(media) => {
                 let request = SqlRequest { spreadsheet: self.format == Format::SpreadsheetCsv, ..request };
                 let body = client
@@ -97,8 +97,9 @@ impl Session {
                 // The statistics at the time of the first rows.
                 let statistics = body.headers().get(header::STATISTICS);
                 let statistics = statistics.and_then(|told| serde_json::from_slice(told.as_bytes()).ok());
+                let warned = warnings(&body);
                 self.output.stream(self.format, Box::pin(body.bytes_stream())).await?;
-                statistics
+                (statistics, warned)
             }
             None => {
                 let markdown = self.format == Format::Markdown;
@@ -109,11 +110,15 @@ impl Session {
                     ..request
                 };
                 let key = (!is_query).then_some(key);
-                let reply: Value = client.statement(&request, key).await.map_err(with_statement)?;
+                let (reply, warned) =
+                    client.statement_with_warnings::<Value>(&request, key).await.map_err(with_statement)?;
                 drop(indicator);
-                self.print_reply(reply)?
+                (self.print_reply(reply)?, warned)
             }
         };
+        for warning in warned {
+            eprint_line!("warning: {}", escape_chars(&warning, char::is_control));
+        }
         self.settings = settings::lasting(sql);
         if self.timing {
             let stages = statistics.as_ref().map(stages).unwrap_or_default();

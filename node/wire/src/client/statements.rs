@@ -35,13 +35,24 @@ impl Client {
         request: &SqlRequest,
         key: Option<&str>,
     ) -> Result<T, ClientError> {
+        self.statement_with_warnings(request, key).await.map(|(answer, _)| answer)
+    }
+
+    /// Like [`Self::statement`]. Also returns the [`warnings`] of a result with rows.
+    pub async fn statement_with_warnings<T: DeserializeOwned>(
+        &self,
+        request: &SqlRequest,
+        key: Option<&str>,
+    ) -> Result<(T, Vec<String>), ClientError> {
         let may_retry = retry_condition(&request.sql, key.is_some());
         let attempt = || async {
             let mut call = self.call(self.http.post(self.url(path::SQL)), media::JSON).json(request);
             if let Some(key) = key {
                 call = call.header(header::IDEMPOTENCY_KEY, key);
             }
-            read_json::<T>(send(call).await?).await
+            let response = send(call).await?;
+            let warned = warnings(&response);
+            read_json::<T>(response).await.map(|answer| (answer, warned))
         };
         match key {
             Some(key) => self.retrying_write(key, may_retry, attempt).await,
@@ -88,6 +99,12 @@ impl Client {
         })
         .await
     }
+}
+
+/// The warnings of a result with rows. Other responses have theirs in the body.
+pub fn warnings(response: &Response) -> Vec<String> {
+    let values = response.headers().get_all(header::WARNING);
+    values.iter().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()
 }
 
 /// Returns a function that tells after which errors a statement is retried.

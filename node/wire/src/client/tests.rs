@@ -56,6 +56,15 @@ fn key_of(request: &str) -> String {
 const WRITTEN: &str = r#"{"table":"t","rows":1,"duplicate":true,"elapsed_ms":1}"#;
 
 #[tokio::test]
+async fn each_warning_of_a_result_is_returned() {
+    let head = format!("200 OK\r\n{0}: a, b\r\n{0}: c", header::WARNING);
+    let (base, _requests) = serve(vec![reply(&head, "7")]).await;
+    let (answer, warned) = client(&base).statement_with_warnings::<u8>(&SqlRequest::new("FROM t"), None).await.unwrap();
+    assert_eq!(answer, 7);
+    assert_eq!(warned, ["a, b", "c"]);
+}
+
+#[tokio::test]
 async fn a_write_whose_reply_is_lost_is_repeated_under_the_same_key() {
     let (base, mut requests) = serve(vec![String::new(), problem(503, "no_leader"), reply("200 OK", WRITTEN)]).await;
     let rows = Rows { body: Bytes::from_static(b"[{}]"), content_type: media::JSON };

@@ -1,8 +1,10 @@
 //! Sessions, their locks and their totals, as another gateway sees and ends them.
 
+use std::process::{Command, Stdio};
+
 use anyhow::{Context, Result};
 use raftduck_tests::cluster::{Cluster, Role, TIMEOUT};
-use raftduck_tests::launch::TOKEN;
+use raftduck_tests::launch::{self, TOKEN};
 use raftduck_wire::client::direct;
 use raftduck_wire::http::BeginRequest;
 use tokio_postgres::{Client, NoTls};
@@ -92,6 +94,8 @@ async fn a_user_sees_and_ends_only_their_own() -> Result<()> {
     assert_eq!(outcome(first, "SELECT DISTINCT user_name FROM raftduck.statements").await, "ann");
     let sql = "SELECT sql, calls, errors FROM raftduck.statements WHERE sql LIKE '% AS own'";
     assert_eq!(outcome(first, sql).await, "SELECT ? AS own|2|0");
+    let stored = "CREATE MATERIALIZED VIEW everybody WITH (refresh = 'manual') AS SELECT sql FROM raftduck.statements";
+    assert_eq!(outcome(&admin, stored).await, "0A000");
 
     assert_eq!(terminate(&cluster, "ann", "a-long-phrase", &name(&admin, "admin").await?).await?, 403);
     assert_eq!(terminate(&cluster, "ann", "a-long-phrase", &name(second, "second").await?).await?, 200);
@@ -106,7 +110,17 @@ async fn a_gateway_that_does_not_answer_is_named() -> Result<()> {
     let (mut cluster, _, _) = start(1).await?;
     let http = cluster.client_of(0, TIMEOUT)?;
     cluster.process(Role::Control(1))?.freeze()?;
+    let mut shells = Vec::new();
+    for format in ["table", "csv"] {
+        let mut shell = Command::new(launch::binary()?);
+        shell.args(["sql", "FROM raftduck.sessions", "--format", format]).envs(cluster.client_environment());
+        shells.push(shell.stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?);
+    }
     let listed = http.queries().await;
+    for shell in shells {
+        let printed = String::from_utf8(shell.wait_with_output()?.stderr)?;
+        assert!(printed.contains("warning: the gateway"), "{printed}");
+    }
     cluster.process(Role::Control(1))?.thaw()?;
     let note = listed?.notes.pop().context("no gateway is missed")?;
     assert!(note.contains("has not answered"), "{note}");
