@@ -42,6 +42,7 @@ pub use raftduck_request::{answer, caller, encode, meter};
 pub use raftduck_sql::Param;
 pub use raftduck_write::ddl::{table_info, tables_answer};
 pub use raftduck_write::dml::{CHECKSUM_NOTICE, check_import_option, files_below, refuse_lake_tables};
+pub use raftduck_write::loader::LoadService;
 pub use raftduck_write::row_changes::{RowChanges, Step};
 pub use session::sources::SourceCommands;
 pub use session::{

@@ -3,11 +3,13 @@
 use raftduck_http::Endpoints;
 
 mod embedded;
+mod loader;
 mod run;
 #[cfg(test)]
 mod tests;
 
 pub use embedded::plain_endpoints;
+pub use loader::loader_endpoint;
 pub use run::run;
 
 /// What a gateway serves beside the API.

@@ -98,6 +98,8 @@ pub enum Feature {
     ViewOptions,
     /// The roles [`crate::access::READ_ALL_DATA`] and [`crate::access::WRITE_ALL_DATA`].
     DataRoles,
+    /// Workers take the call Load.
+    DelegatedWrites,
 }
 
 impl Feature {
@@ -140,6 +142,7 @@ impl Feature {
             | Self::Indexes
             | Self::ViewOptions
             | Self::DataRoles
+            | Self::DelegatedWrites
             | Self::Relaxations
             | Self::IgnoreUnknown => 10,
         }

@@ -219,6 +219,9 @@ pub(crate) struct ControlOptions {
     /// The size of a table from which on stores exchange its rows, for tests with small tables.
     #[arg(long, env = "RAFTDUCK_EXCHANGE_FROM", value_name = "BYTES", hide = true)]
     pub exchange_from: Option<ByteSize>,
+    /// The size of a table from which on workers write the rows of a query over it, for tests with small tables.
+    #[arg(long, env = "RAFTDUCK_DELEGATE_FROM", value_name = "BYTES", hide = true)]
+    pub delegate_from: Option<ByteSize>,
     /// The number of rows from which on a DELETE names spans, for tests with small tables.
     #[arg(long, value_name = "ROWS", hide = true)]
     pub spans_from: Option<u64>,
@@ -281,6 +284,7 @@ impl ControlOptions {
                 keep_dropped: self.keep_dropped.0,
                 min_spread_bytes: self.spread_from.map(|bytes| bytes.0),
                 min_exchange_bytes: self.exchange_from.map_or(limits.min_exchange_bytes, |bytes| bytes.0),
+                min_delegated_bytes: self.delegate_from.map_or(limits.min_delegated_bytes, |bytes| bytes.0),
                 min_span_rows: self.spans_from.unwrap_or(limits.min_span_rows),
                 ..limits
             },
@@ -306,7 +310,8 @@ impl WorkerOptions {
         let address = self.advertised()?;
         let credential = self.secret.credential(self.insecure)?;
         let plain_gateway = self.plain_gateway(&address, credential.clone());
-        let extra_routes = raftduck_gateway::plain_endpoints(plain_gateway, address.clone(), stop.clone());
+        let extra_routes = raftduck_gateway::plain_endpoints(plain_gateway, address.clone(), stop.clone())
+            .merge(raftduck_gateway::loader_endpoint(address.clone(), credential.clone(), memory_bytes));
         Ok(WorkerConfig {
             data: self.data.clone(),
             listen: self.listen,

@@ -41,6 +41,11 @@ impl Coordinator {
         Self { writer: Writer { txn, epoch: u32::MAX / 2 }, begun: Some(begun), last: begun, ..Self::new(txn) }
     }
 
+    /// Adds writes for the coordinator that has [delegated](Self::delegate) them. It may do nothing else.
+    pub fn delegated(writer: Writer, after: Stamp) -> Self {
+        Self { writer, last: after, ..Self::new(writer.txn) }
+    }
+
     pub fn id(&self) -> TxnId {
         self.writer.txn
     }
@@ -64,6 +69,15 @@ impl Coordinator {
     pub fn send_to(&mut self, partition: PartitionId) -> (Writer, Stamp) {
         self.sent += 1;
         self.partitions.insert(partition, self.sent);
+        (self.writer, self.last)
+    }
+
+    /// Like [`Self::send_to`], for any number of writes that others send to these partitions, or to their later children.
+    /// [Observe](Self::observe) their highest stamp once all are answered, or else roll back.
+    pub fn delegate(&mut self, partitions: impl IntoIterator<Item = PartitionId>) -> (Writer, Stamp) {
+        for partition in partitions {
+            self.send_to(partition);
+        }
         (self.writer, self.last)
     }
 
@@ -130,5 +144,26 @@ impl Coordinator {
         let call = Call::Propose { op: LedgerOp::Settle { commits: vec![(self.id(), commit)] }, after: commit };
         let others = self.partitions.keys().filter(|partition| **partition != self.id().home);
         others.map(|partition| (*partition, call.clone())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU32;
+
+    use super::*;
+
+    #[test]
+    fn a_rollback_reaches_delegated_writes_after_a_split_and_outdates_their_writer() {
+        let map = Partitioning::from(NonZeroU32::new(2).unwrap());
+        let mut coordinator = Coordinator::new(TxnId { home: PartitionId(1), number: 1 });
+        coordinator.observe(Stamp(5), Stamp(7));
+        let before = coordinator.savepoint();
+        let (writer, after) = coordinator.delegate(map.partitions());
+        assert_eq!(Coordinator::delegated(writer, after).send_to(PartitionId(2)), (writer, before.stamp));
+
+        coordinator.follow(map.at(1));
+        assert_eq!(coordinator.roll_back_to(before).len(), 3);
+        assert!(coordinator.send_to(PartitionId(1)).0.epoch > writer.epoch);
     }
 }

@@ -15,7 +15,9 @@ use tonic::Status;
 use tonic::codegen::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Error as TransportError};
 
-use crate::credential::{AddCredential, Credential};
+use crate::credential::{AddCredential, Credential, RequireCredential};
+use crate::proto::store::loader_client::LoaderClient;
+use crate::proto::store::loader_server::LoaderServer;
 use crate::proto::store::store_client::StoreClient;
 use crate::proto::store::store_server::StoreServer;
 use crate::proto::store::{MetaResponse, meta_response};
@@ -115,6 +117,25 @@ pub fn client(channel: Channel, credential: &Credential) -> Store {
 /// The Store service, with the same message limits as [`client`].
 pub fn server<T>(service: T) -> StoreServer<T> {
     StoreServer::new(service).max_decoding_message_size(QUERY_BYTES).max_encoding_message_size(ANSWER_BYTES)
+}
+
+/// The HTTP path of the Loader service's only call.
+pub const LOAD_PATH: &str = "/raftduck.store.v1.Loader/Load";
+
+/// A client of the Loader service at `address`, with a connection of its own.
+pub fn loader(
+    address: &str,
+    credential: &Credential,
+) -> Result<LoaderClient<InterceptedService<Channel, AddCredential>>, TransportError> {
+    let channel = connect_lazy(endpoint(address)?, credential);
+    let client = LoaderClient::with_interceptor(channel, AddCredential(credential.clone()));
+    Ok(client.max_decoding_message_size(ANSWER_BYTES))
+}
+
+/// The Loader service, for callers with this credential.
+pub fn loader_server<T>(service: T, credential: Credential) -> InterceptedService<LoaderServer<T>, RequireCredential> {
+    let server = LoaderServer::new(service).max_decoding_message_size(QUERY_BYTES);
+    InterceptedService::new(server, RequireCredential(credential))
 }
 
 /// The maximum size of a query with its broadcast tables. Stores of levels below 9 take only [`MESSAGE_BYTES`].

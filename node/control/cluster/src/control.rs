@@ -106,7 +106,7 @@ impl Control {
         let stores = Arc::new(Stores::new(config.credential.clone()));
         let metrics = Arc::new(Metrics::new().context("the metrics cannot be set up")?);
         let running = Arc::new(Running::new(config.name.clone()));
-        let (view, following) = view::watch(config.stores.clone(), stores.clone(), running.clone(), stop.clone());
+        let (view, following) = view::watch(config.stores.clone(), stores.clone(), Some(running.clone()), stop.clone());
         let shared = Shared {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
             view,

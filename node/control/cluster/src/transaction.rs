@@ -1,5 +1,6 @@
 //! A transaction as its gateway drives it. `raftduck_txn` has the protocol.
 
+mod delegated;
 mod detached;
 mod draft;
 mod group;
@@ -23,6 +24,7 @@ use raftduck_txn::{Coordinator, Verdict};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
+pub use self::delegated::{Delegate, Delegation};
 use self::draft::Draft;
 pub use self::group::Insert;
 pub use self::lock::LockRequest;

@@ -50,6 +50,7 @@ pub use params::Params;
 pub use parsed::{Statement, StatementKind};
 pub use remote::size::table_bytes;
 pub use request::{Options, RequestContext, Snapshot, StatementRequest, Translator};
+pub use select::delegated::DelegatedQuery;
 pub use stored_rows::{StoredRows, WrittenRows};
 
 use remote::{Quarantine, size};

@@ -23,6 +23,7 @@ use crate::{Execution, Snapshot, StatementError, StatementRequest, hidden_column
 
 mod answer_cache;
 mod holdings;
+mod load;
 mod quarantine;
 pub(crate) mod size;
 mod snapshot;
@@ -30,6 +31,7 @@ mod snapshot;
 pub use answer_cache::CachedAnswer;
 pub(crate) use answer_cache::Question;
 pub use holdings::Holdings;
+pub(crate) use load::load;
 pub use quarantine::QuarantineHandle;
 pub(crate) use quarantine::{Permission, Quarantine};
 
@@ -171,6 +173,25 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
     let Some(mut client) = control.stores.client(query.store) else {
         return Err(elsewhere(&query, format!("store {} has no address", query.store)));
     };
+    let request = request_of(asked, &query)?;
+    let response = if query.may_have_given
+        && let Some(short) = without_kept_rows(&request)
+        && let response = client.query(short).await
+        && !response.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound)
+    {
+        response
+    } else {
+        client.query(request).await
+    };
+    let frames = response.map_err(|status| lost(&query, &status))?.into_inner();
+    let cached = query.cached.filter(|_| !asked.call.meter.is_traced());
+    let answer = first_rows(asked, &query, frames, cached, began).await?;
+    // What the statement writes then commits after what it has read.
+    control.router.observe(Stamp(answer.start.snapshot));
+    Ok(answer)
+}
+
+fn request_of(asked: &StatementRequest, query: &StoreQuery<'_>) -> Result<QueryRequest, StatementError> {
     // EXPLAIN ANALYZE is to show the work. A store does not use its cache if it has to say when the tables changed.
     let is_explained = asked.call.meter.is_traced();
     let cached = query.cached.filter(|_| !is_explained);
@@ -181,7 +202,7 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
     };
     let read_indexes = bounds_of(&asked.read_indexes, query.partitions);
     let read_indexes = read_indexes.filter(|known| !known.is_empty() && query.read_bounds.is_none());
-    let request = QueryRequest {
+    Ok(QueryRequest {
         sql: asked.zoned(query.sql),
         splits: asked.splits,
         tables: encode_tables(query.tables)?,
@@ -219,21 +240,7 @@ async fn call(work: Execution<'_>, query: StoreQuery<'_>, began: Instant) -> Res
         profile: is_explained,
         statement: asked.call.meter.number(),
         ..QueryRequest::default()
-    };
-    let response = if query.may_have_given
-        && let Some(short) = without_kept_rows(&request)
-        && let response = client.query(short).await
-        && !response.as_ref().is_err_and(|status| status.code() == tonic::Code::NotFound)
-    {
-        response
-    } else {
-        client.query(request).await
-    };
-    let frames = response.map_err(|status| lost(&query, &status))?.into_inner();
-    let answer = first_rows(asked, &query, frames, cached, began).await?;
-    // What the statement writes then commits after what it has read.
-    control.router.observe(Stamp(answer.start.snapshot));
-    Ok(answer)
+    })
 }
 
 /// The bounds of these partitions, if each has one.

@@ -26,6 +26,7 @@ use crate::ship::{self, Reduction, ShippedStatement, Spread, Validity};
 use crate::{Execution, StatementError, StatementRequest, hidden_columns, system_tables};
 
 mod attempts;
+pub(crate) mod delegated;
 pub(crate) mod early;
 mod explain;
 pub(crate) mod history;
@@ -80,8 +81,7 @@ impl<'a> Execution<'a> {
         names: Names,
         may_spread: bool,
     ) -> Result<Answer, StatementError> {
-        let Self { statements, asked, .. } = self;
-        let quarantine = QuarantineHandle::new(statements.quarantine.clone(), asked.digest());
+        let (asked, quarantine) = (self.asked, self.quarantine());
         if let Permission::Refused(again) = quarantine.permission(Instant::now()) {
             return Err(StatementError::StoreEnded { why: "a query process that ran it ended too".to_owned(), again });
         }
@@ -170,6 +170,10 @@ impl<'a> Execution<'a> {
                 Err(refusal) => attempts.handle_refusal(refusal, &plan, &quarantine, is_quarantined)?,
             }
         }
+    }
+
+    fn quarantine(self) -> QuarantineHandle {
+        QuarantineHandle::new(self.statements.quarantine.clone(), self.asked.digest())
     }
 
     /// The store to begin with, for [`Holdings::of`]. Queries of the same tables begin with the same store, which has

@@ -99,6 +99,9 @@ pub struct Limits {
     /// The size in bytes of the columns that a query reads, from which on it is spread over all replicas. The default
     /// depends on whether the workers have machines of their own.
     pub min_spread_bytes: Option<u64>,
+    /// The size in bytes of the columns that the query of a write reads, from which on workers may write its rows. With 0,
+    /// they do so even if the gateway would have them at once.
+    pub min_delegated_bytes: u64,
     /// The number of rows from which on a DELETE names spans of log entries. It lists fewer.
     pub min_span_rows: u64,
     /// How long a dropped table can be brought back.
@@ -121,6 +124,7 @@ impl Default for Limits {
             // An exchange starts a process on each store, which takes as long as sending a few MiB.
             min_exchange_bytes: 32 << 20,
             min_spread_bytes: None,
+            min_delegated_bytes: 8 << 20,
             min_span_rows: 1 << 17,
             keep_dropped: Duration::from_secs(60 * 60),
         }

@@ -220,7 +220,7 @@ impl Write<'_> {
 }
 
 /// Gives the rows the columns that the table retains for a rollback. Returns the version that has these.
-fn to_stored_version(table: &Table, parts: &mut [Part]) -> Result<Table, SplitError> {
+pub(super) fn to_stored_version(table: &Table, parts: &mut [Part]) -> Result<Table, SplitError> {
     let stored = table.at(table.stored_version());
     let (from, to) = (arrow_schema::of_table(table), arrow_schema::of_table(&stored));
     for part in parts {

@@ -40,11 +40,12 @@ enum Event {
 /// The task that updates the view. It ends with an error if the cluster returns to an older state.
 pub type ViewTask = tokio::task::JoinHandle<Result<(), StateLost>>;
 
-/// Follows the cluster to which the addresses in `seeds` (`host:port`) belong, until `stop`.
+/// Follows the cluster to which the addresses in `seeds` (`host:port`) belong, until `stop`. With `running`, the stores
+/// know this process as a gateway, and pass questions and cancellations on to it.
 pub(crate) fn watch(
     seeds: Vec<String>,
     stores: Arc<Stores>,
-    running: Arc<Running>,
+    running: Option<Arc<Running>>,
     stop: CancellationToken,
 ) -> (watch::Receiver<Arc<ClusterView>>, ViewTask) {
     let (publish, view) = watch::channel(Arc::default());
@@ -58,7 +59,7 @@ pub(crate) fn watch(
 async fn merge(
     seeds: Vec<String>,
     stores: Arc<Stores>,
-    running: Arc<Running>,
+    running: Option<Arc<Running>>,
     publish: watch::Sender<Arc<ClusterView>>,
 ) -> Result<(), StateLost> {
     let (events, mut queue) = mpsc::channel(WAITING_UPDATES);
@@ -169,7 +170,7 @@ fn take_disconnected(
 }
 
 /// Reads one address's stream, and reconnects when it ends. Returns when the receiver is dropped.
-async fn follow(address: String, stores: Arc<Stores>, running: Arc<Running>, events: mpsc::Sender<Event>) {
+async fn follow(address: String, stores: Arc<Stores>, running: Option<Arc<Running>>, events: mpsc::Sender<Event>) {
     let waits = ExponentialBuilder::new()
         .with_min_delay(Duration::from_millis(50))
         .with_max_delay(LONGEST_WAIT)
@@ -183,9 +184,11 @@ async fn follow(address: String, stores: Arc<Stores>, running: Arc<Running>, eve
             match client.watch(WatchRequest { indexes: true }).await {
                 Ok(stream) => {
                     told = LoggedWarnings::default();
-                    let questions = answer_questions(client.clone(), running.clone());
-                    let _questions = AbortOnDropHandle::new(tokio::spawn(questions));
-                    let _cancels = AbortOnDropHandle::new(tokio::spawn(hear_cancels(client, running.clone())));
+                    let _listeners = running.clone().map(|running| {
+                        let questions = tokio::spawn(answer_questions(client.clone(), running.clone()));
+                        let cancels = tokio::spawn(hear_cancels(client, running));
+                        (AbortOnDropHandle::new(questions), AbortOnDropHandle::new(cancels))
+                    });
                     let mut stream = stream.into_inner();
                     while let Ok(Some(update)) = stream.message().await {
                         wait = waits.build();
@@ -299,7 +302,7 @@ mod tests {
         let (moving, staying) = (testkit::store(1), testkit::store(2));
         let told = says(staying);
         let (old, seed) = (testkit::serve(says(moving)).await, testkit::serve(told.clone()).await);
-        let (mut view, _) = watch(vec![seed.clone()], testkit::stores(), Arc::default(), CancellationToken::new());
+        let (mut view, _) = watch(vec![seed.clone()], testkit::stores(), None, CancellationToken::new());
         // There is no server at its new address.
         for (epoch, address, is_connected) in [(1, &*old, true), (2, "127.0.0.1:1", false)] {
             let stores = [(moving, StoreInfo::at(address)), (staying, StoreInfo::at(&seed))].into();
@@ -336,7 +339,7 @@ mod tests {
         let stores = [(testkit::store(1), StoreInfo::at("127.0.0.1:1")), (testkit::store(2), StoreInfo::at(&address))];
         let meta = serde_json::to_vec(&Meta { epoch: Epoch(1), stores: stores.into(), ..Meta::default() }).unwrap();
         wrong.0.send_modify(|update| update.meta = meta.into());
-        let (mut view, _) = watch(vec![address], testkit::stores(), Arc::default(), CancellationToken::new());
+        let (mut view, _) = watch(vec![address], testkit::stores(), None, CancellationToken::new());
         let seen = view.wait_for(|view| view.connected().eq([testkit::store(2)]));
         timeout(Duration::from_secs(30), seen).await.unwrap().unwrap();
     }
@@ -356,7 +359,7 @@ mod tests {
             };
             told.0.send_modify(|update| update.meta = serde_json::to_vec(&meta).unwrap().into());
         };
-        let begin = || watch(vec![address.clone()], testkit::stores(), Arc::default(), CancellationToken::new());
+        let begin = || watch(vec![address.clone()], testkit::stores(), None, CancellationToken::new());
         let long = Duration::from_secs(30);
 
         tell(2);

@@ -18,6 +18,31 @@ pub(super) struct Pushdown<'a> {
     pub quarantine: &'a QuarantineHandle,
 }
 
+impl<'a> Pushdown<'a> {
+    /// The query for each store.
+    pub(super) fn queries(&self, max_rows: Option<u64>) -> Vec<StoreQuery<'a>> {
+        let queries = self.from.iter().map(|(store, partitions)| StoreQuery {
+            store: *store,
+            name: "",
+            sql: self.sql,
+            tables: self.tables,
+            partitions,
+            read_bounds: None,
+            given: &[],
+            may_have_given: false,
+            in_any_order: self.from.len() > 1,
+            watched: &[],
+            accepts_cached: false,
+            cached: None,
+            premises: &[],
+            max_rows,
+            delivery: None,
+            quarantine: self.quarantine,
+        });
+        queries.collect()
+    }
+}
+
 impl Execution<'_> {
     /// Returns the rows of all stores, once the first rows of each have arrived. Before that, a store that fails can
     /// still be replaced.
@@ -25,27 +50,7 @@ impl Execution<'_> {
         let Self { asked, statements, .. } = self;
         // The planner saw a free place. The query runs even if another one has taken it since.
         let turn = if pushdown.from.len() > 1 { statements.pushdowns.clone().try_acquire_owned().ok() } else { None };
-        let opening = pushdown.from.iter().map(|(store, partitions)| {
-            let store_query = StoreQuery {
-                store: *store,
-                name: "",
-                sql: pushdown.sql,
-                tables: pushdown.tables,
-                partitions,
-                read_bounds: None,
-                given: &[],
-                may_have_given: false,
-                in_any_order: pushdown.from.len() > 1,
-                watched: &[],
-                accepts_cached: false,
-                cached: None,
-                premises: &[],
-                max_rows: asked.max_rows,
-                delivery: None,
-                quarantine: pushdown.quarantine,
-            };
-            remote::open(self, store_query)
-        });
+        let opening = pushdown.queries(asked.max_rows).into_iter().map(|query| remote::open(self, query));
         let opened = try_join_all(opening).await?;
         let (mut schema, mut answers) = (None, Vec::new());
         for (opened, (store, _)) in opened.into_iter().zip(pushdown.from) {

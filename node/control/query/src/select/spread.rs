@@ -127,7 +127,7 @@ impl<'a> Spreading<'a> {
         }
         // A query that may be small does not wait for the sizes.
         let waits = self.is_explained || rows_read.is_some() || min_bytes == 0;
-        let bytes = self.bytes_read(view, query, if waits { size::patience(asked) } else { Duration::ZERO }).await;
+        let bytes = self.work.bytes_read(view, query, if waits { size::patience(asked) } else { Duration::ZERO }).await;
         let bytes = bytes.filter(|bytes| *bytes >= min_bytes)?;
         let planned = match obstacle {
             Some(why) => Err(why),
@@ -135,20 +135,6 @@ impl<'a> Spreading<'a> {
         };
         self.planned = Instant::now();
         planned.inspect_err(|why| self.obstacle = Some(*why)).ok()
-    }
-
-    /// The approximate size of the columns that the query reads from partitioned tables. None if it has no such table
-    /// of a known size.
-    async fn bytes_read(&self, view: &ClusterView, query: &Query, patience: Duration) -> Option<u64> {
-        let mut bytes = None;
-        for (id, columns) in &query.facts.tables {
-            if let Some(table) = view.meta.tables.get(id).filter(|table| !table.is_replicated())
-                && let Some(size) = self.work.statements.sizes.of(self.work.control, stored_id(table), patience).await
-            {
-                *bytes.get_or_insert(0) += columns.bytes_of(table, size.bytes);
-            }
-        }
-        bytes
     }
 
     async fn plan_large(
@@ -261,6 +247,22 @@ impl<'a> Spreading<'a> {
             }
         });
         Answer { pieces: pieces.boxed(), ..answer }
+    }
+}
+
+impl Execution<'_> {
+    /// The approximate size of the columns that the query reads from partitioned tables. None if it has no such table
+    /// of a known size.
+    pub(super) async fn bytes_read(self, view: &ClusterView, query: &Query, patience: Duration) -> Option<u64> {
+        let mut bytes = None;
+        for (id, columns) in &query.facts.tables {
+            if let Some(table) = view.meta.tables.get(id).filter(|table| !table.is_replicated())
+                && let Some(size) = self.statements.sizes.of(self.control, stored_id(table), patience).await
+            {
+                *bytes.get_or_insert(0) += columns.bytes_of(table, size.bytes);
+            }
+        }
+        bytes
     }
 }
 

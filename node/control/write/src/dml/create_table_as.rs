@@ -22,6 +22,7 @@ use raftduck_wire::http::RowsAnswer;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use super::insert_select::delegation::Found;
 use super::insert_select::{InsertSelect, table_columns};
 use super::statement::WriteStatement;
 use crate::{ddl, definition, key};
@@ -169,9 +170,11 @@ impl InsertSelect<'_> {
         // The table gets its final name only when it has all rows. So if it has to be dropped, nobody else has written
         // to it.
         let is_renamed = control.view().meta.has(Feature::RenameTable);
-        let rows = match self.typed_rows(&planned, &positions).await {
+        let rows = match self.find(&planned, &positions).await {
+            Ok(Found::Rows(rows)) => Some(rows),
+            Ok(Found::Delegable(_)) => None,
             Err(StatementError::TooLarge { .. }) if is_renamed => None,
-            rows => Some(rows?),
+            Err(error) => return Err(error),
         };
         let first = if is_renamed { temporary_name(&name) } else { name.clone() };
         let table = Box::new(Table { name: first.clone(), ..Table::clone(&planned) });

@@ -21,6 +21,7 @@ use raftduck_wire::http::Partial;
 use super::change::search::Search;
 use super::columns::{casts_around, positions};
 use super::insert_select::InsertSelect;
+use super::insert_select::delegation::HEAD_START;
 use super::load::Conflicts;
 use super::permit::{Permit, sees_all};
 use super::upsert::Insertion;
@@ -70,15 +71,16 @@ async fn of_insert(work: Execution<'_>, head: &Insert, has_values: bool) -> Resu
         if has_values { positions(&table, head.columns.as_deref())? } else { query.positions(&table, head).await? };
     let insertion = Insertion::check(work, head, &table, given).await?;
     check_unrestricted(insertion.permit)?;
-    let (rows, query_lines) = if has_values {
+    let (rows, (route, query_lines)) = if has_values {
         let count = insert::count_rows(query.work, head, &table).await;
         let count = count.map_err(|error| error.shifted(offset_of(&asked.sql, &head.rows)))?;
-        (if count == 1 { "1 row".to_owned() } else { format!("{count} rows") }, Vec::new())
+        (if count == 1 { "1 row".to_owned() } else { format!("{count} rows") }, (new_rows(&table), Vec::new()))
     } else {
-        ("the query's rows".to_owned(), inserted_query(&query, &table, &insertion.positions).await?)
+        let is_returned = insertion.returning.is_wanted();
+        ("the query's rows".to_owned(), queried_rows(&query, &table, &insertion.positions, is_returned).await?)
     };
     let mut lines = vec![format!("Insert: {rows} into {}", table.qualified_name())];
-    lines.extend(new_rows(&table));
+    lines.extend(route);
     let taken = match insertion.conflicts {
         Conflicts::AtApply(_) if table.primary_key.is_empty() => None,
         Conflicts::AtApply(OnConflict::Fail | OnConflict::Probe) => {
@@ -118,10 +120,9 @@ async fn of_create(work: Execution<'_>, head: &CreateTable, explain: Explain) ->
     };
     let query = InsertSelect { work, query: &head.sql };
     let table = query.new_table(head, &name).await?;
-    let (mut lines, all) = (vec![first], Vec::from_iter(0..table.columns.len()));
-    lines.extend(new_rows(&table));
-    lines.extend(inserted_query(&query, &table, &all).await?);
-    Ok(WritePlan { lines, may_be_traced: true })
+    let all = Vec::from_iter(0..table.columns.len());
+    let (route, query_lines) = queried_rows(&query, &table, &all, false).await?;
+    Ok(WritePlan { lines: [vec![first], route, query_lines].concat(), may_be_traced: true })
 }
 
 async fn of_change(work: Execution<'_>, head: &Change) -> Result<WritePlan, StatementError> {
@@ -170,16 +171,38 @@ async fn of_truncate(work: Execution<'_>, tables: &[ObjectName], restarts: bool)
     Ok(all)
 }
 
-/// The way of new rows into a table.
+/// The way of new rows through the gateway into a table.
 fn new_rows(table: &Table) -> Vec<String> {
-    let route = match table.key_column() {
-        Some(key) => format!("  the gateway sends each row to the partition of its {}", key.name),
-        None if table.is_replicated() => {
-            "  the gateway sends the rows to the partition that every store has".to_owned()
-        }
-        None => "  the gateway sends the rows in batches to any partitions".to_owned(),
-    };
-    std::iter::once(route).chain(gateway_checks(table, true)).collect()
+    std::iter::once(format!("  the gateway sends {}", routing(table))).chain(gateway_checks(table, true)).collect()
+}
+
+fn routing(table: &Table) -> String {
+    match table.key_column() {
+        Some(key) => format!("each row to the partition of its {}", key.name),
+        None if table.is_replicated() => "the rows to the partition that every store has".to_owned(),
+        None => "the rows in batches to any partitions".to_owned(),
+    }
+}
+
+/// The way of a query's rows into a table, and the plan of that query.
+async fn queried_rows(
+    query: &InsertSelect<'_>,
+    table: &Table,
+    positions: &[usize],
+    is_returned: bool,
+) -> Result<(Vec<String>, Vec<String>), StatementError> {
+    // This also checks the query, and whether its plan may be shown.
+    let usual = inserted_query(query, table, positions).await?;
+    let delegated = if is_returned { None } else { query.delegated(table, positions).await };
+    let Some(delegated) = delegated else { return Ok((new_rows(table), usual)) };
+    let route = vec![
+        format!("  the workers that run the query send {}", routing(table)),
+        format!(
+            "  the gateway does so instead if it has all rows within {} ms, or a worker fails",
+            HEAD_START.as_millis()
+        ),
+    ];
+    Ok((route, delegated.lines().iter().map(|line| format!("  {line}")).collect()))
 }
 
 fn gateway_checks(table: &Table, has_new_keys: bool) -> Vec<String> {

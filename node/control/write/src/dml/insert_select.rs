@@ -19,6 +19,7 @@ use tokio::task::spawn_blocking;
 use super::columns::{casts_around, inserted, positions};
 use crate::computed::Evaluator;
 
+pub(super) mod delegation;
 mod loading;
 
 pub struct InsertSelect<'a> {

@@ -104,7 +104,7 @@ async fn cluster(level: u32) -> (SingleStore, Control) {
     });
     store.apply(create("t")).unwrap();
     let stores = testkit::stores();
-    let (view, _) = view::watch(vec![address], stores.clone(), Arc::default(), CancellationToken::new());
+    let (view, _) = view::watch(vec![address], stores.clone(), None, CancellationToken::new());
     let control = Control::scripted(view, stores);
     control.watch().wait_for(|view| view.leader(GroupId::META).is_some()).await.unwrap();
     (store, control)

@@ -16,6 +16,7 @@ use raftduck_query::{Execution, StatementError};
 use raftduck_rows::{arrow_schema, batch};
 use tokio::task::spawn_blocking;
 
+use super::delegation::Found;
 use super::{InsertSelect, conformed};
 use crate::atomic::Extent;
 use crate::dml::columns::casts_around;
@@ -39,7 +40,23 @@ impl Sink for SpooledRows {
 impl InsertSelect<'_> {
     /// Runs the query, whose columns are those at `positions`, and writes its rows.
     pub(in crate::dml) async fn load(&self, load: &mut Load<'_>, positions: &[usize]) -> Result<(), StatementError> {
-        match self.typed_rows(load.table, positions).await {
+        let table = load.table;
+        let needs_gateway = load.returning.is_wanted() || load.permit.is_restricted();
+        let rows = if needs_gateway {
+            self.typed_rows(table, positions).await
+        } else {
+            match self.find(table, positions).await {
+                Ok(Found::Delegable(query)) => {
+                    if self.delegate(load, &query).await? {
+                        return Ok(());
+                    }
+                    self.typed_rows(table, positions).await
+                }
+                Ok(Found::Rows(rows)) => Ok(rows),
+                Err(error) => Err(error),
+            }
+        };
+        match rows {
             Err(StatementError::TooLarge { .. }) => self.load_large(load, positions).await,
             rows => load.write(rows?, Extent::Whole).await,
         }
