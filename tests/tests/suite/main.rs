@@ -12,6 +12,7 @@ mod changes;
 mod clients;
 mod commands;
 mod copy;
+mod delegated_writes;
 mod demo;
 mod diagnose;
 mod durability;
