@@ -1,5 +1,7 @@
 //! A table function through which DuckDB reads Arrow batches where they are.
 
+mod feed;
+
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
@@ -16,6 +18,7 @@ use parking_lot::{Mutex, RwLock};
 use raftduck_model::{ColumnType, Table};
 use raftduck_rows::batch::value_bytes;
 
+pub(crate) use self::feed::Feed;
 use crate::appendable;
 use crate::fault::Fault;
 use crate::scanned::ScanStats;
@@ -28,11 +31,20 @@ const ROWS_PER_THREAD: usize = 16 << 10;
 /// The rows of all scans. Their numbers are random, so that no statement can name those of another.
 static SCANS: Mutex<BTreeMap<i64, Arc<Rows>>> = Mutex::new(BTreeMap::new());
 
+/// The rows of one vector: a batch, and a range in it. None is empty, which would end the scan.
+type Piece = (Arc<RecordBatch>, Range<usize>);
+
+fn pieces_of(batch: &Arc<RecordBatch>) -> impl Iterator<Item = Piece> {
+    let piece = |from| (Arc::clone(batch), from..batch.num_rows().min(from + appendable::PIECE));
+    (0..batch.num_rows()).step_by(appendable::PIECE).map(piece)
+}
+
 struct Rows {
     /// The schema in which DuckDB gets them.
     schema: SchemaRef,
-    /// The rows of each vector: a batch, and a range in it. None is empty, which would end the scan.
-    pieces: RwLock<Vec<(Arc<RecordBatch>, Range<usize>)>>,
+    pieces: RwLock<Vec<Piece>>,
+    /// The rows that follow these.
+    feed: Mutex<Option<Arc<Feed>>>,
     /// What statements have read, which DuckDB's profiler does not count.
     read: Mutex<ScanStats>,
 }
@@ -48,6 +60,7 @@ struct Cursor {
     /// The position of the next piece.
     next: AtomicUsize,
     columns: Vec<usize>,
+    feed: Option<Arc<Feed>>,
 }
 
 /// Makes [`ArrowScan`] available to all connections of this instance.
@@ -71,7 +84,7 @@ impl ArrowScan {
     /// An empty scan for batches with this schema.
     pub fn new(schema: SchemaRef) -> Result<Self, Fault> {
         let rows =
-            Arc::new(Rows { schema: appendable::schema(schema)?, pieces: RwLock::default(), read: Mutex::default() });
+            Arc::new(Rows { schema: appendable::schema(schema)?, pieces: RwLock::default(), feed: Mutex::default(), read: Mutex::default() });
         let mut scans = SCANS.lock();
         let number = loop {
             let number = (RandomState::new().hash_one(()) >> 1).cast_signed();
@@ -95,8 +108,12 @@ impl ArrowScan {
     }
 
     pub fn add(&self, batch: &Arc<RecordBatch>) {
-        let piece = |from| (Arc::clone(batch), from..batch.num_rows().min(from + appendable::PIECE));
-        self.rows.pieces.write().extend((0..batch.num_rows()).step_by(appendable::PIECE).map(piece));
+        self.rows.pieces.write().extend(pieces_of(batch));
+    }
+
+    /// Has the next scan go on with rows that are still to come.
+    pub(crate) fn feed(&self) -> Arc<Feed> {
+        Arc::clone(self.rows.feed.lock().insert(Arc::default()))
     }
 
     /// What was read since the last call.
@@ -107,6 +124,7 @@ impl ArrowScan {
     /// Removes all rows.
     pub fn clear(&self) {
         *self.rows.pieces.write() = Vec::new();
+        *self.rows.feed.lock() = None;
         self.take_read();
     }
 }
@@ -148,15 +166,17 @@ impl VTab for SentRows {
         // SAFETY: The bind data is what `bind` has returned, and DuckDB keeps it until the plan is dropped.
         #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for this function")]
         let rows = unsafe { &*init.get_bind_data::<Self::BindData>() };
-        init.set_max_threads((rows.count() / ROWS_PER_THREAD).max(1) as u64);
+        let feed = rows.feed.lock().clone();
+        feed.iter().try_for_each(|feed| feed.begin_scan())?;
+        init.set_max_threads(if feed.is_some() { u32::MAX.into() } else { (rows.count() / ROWS_PER_THREAD).max(1) as u64 });
         let columns = init.get_column_indices().into_iter().map(|column| column as usize).collect();
-        Ok(Cursor { next: AtomicUsize::new(0), columns })
+        Ok(Cursor { next: AtomicUsize::new(0), columns, feed })
     }
 
     fn func(call: &TableFunctionInfo<Self>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
-        let Cursor { next, columns } = call.get_init_data();
+        let Cursor { next, columns, feed } = call.get_init_data();
         let piece = call.get_bind_data().pieces.read().get(next.fetch_add(1, Ordering::Relaxed)).cloned();
-        let converted = match piece {
+        let converted = match piece.or_else(|| feed.as_ref()?.pop()) {
             Some((batch, rows)) => appendable::pieces(&batch.project(columns)?.slice(rows.start, rows.len()))?,
             None => Vec::new(),
         };

@@ -27,6 +27,7 @@ mod probe;
 mod scratch_client;
 mod scratch_server;
 mod shares;
+mod streaming;
 mod tables;
 mod watchdog;
 

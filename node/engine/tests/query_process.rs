@@ -52,6 +52,7 @@ fn main() -> ExitCode {
         check!(exceeding_the_memory_limit_is_only_an_error.await);
         check!(unused_memory_does_not_grow_with_the_tables.await);
         check!(tables_and_sorts_beyond_the_memory_are_spilled.await);
+        check!(rows_that_are_scanned_once_are_all_read_as_they_arrive.await);
         check!(memory_reserved_for_threads_does_not_count_against_the_statement.await);
         check!(a_late_statement_ends_at_its_time.await);
         check!(a_parquet_file_becomes_an_arrow_stream.await);
@@ -270,6 +271,33 @@ async fn tables_and_sorts_beyond_the_memory_are_spilled() {
 }
 
 /// Each thread reserves a stack of several MiB, of which it touches little.
+async fn rows_that_are_scanned_once_are_all_read_as_they_arrive() {
+    let folder = tempfile::tempdir().unwrap();
+    let exe = std::env::current_exe().unwrap();
+    let batches: Vec<_> = (0..20).map(|place| batch::encode(&rows(place * 100_000, 100_000)).unwrap()).collect();
+    let all = (0..2_000_000).sum::<i64>();
+    for (sql, wanted) in [
+        ("SELECT sum(k)::BIGINT FROM events", (1, all)),
+        ("SELECT count(DISTINCT k % 7) + count(DISTINCT k % 5) FROM events", (1, 12)),
+        ("SELECT count(*) FROM events GROUP BY ROLLUP (k % 2, k % 3)", (9, 6_000_000)),
+        ("SELECT k FROM events LIMIT 3", (3, 3)),
+        ("SELECT k FROM events ORDER BY k DESC LIMIT 1", (1, 1_999_999)),
+        ("SELECT k FROM events", (2_000_000, all)),
+    ] {
+        let spill = SpillFolder::create(folder.path().join("spill"), 1 << 30).ok();
+        let limits = ProcessLimits { memory_bytes: 128 << 20, time: Duration::from_secs(120), spill, ..LIMITS };
+        let mut process = QueryProcess::spawn(&exe, limits, sql, None).await.unwrap();
+        let table = process.table(&events()).await.unwrap();
+        process.plan().await.unwrap();
+        for rows in &batches {
+            process.rows(table, rows).await.unwrap();
+        }
+        let found = rows_of(process.run().await.unwrap()).await.unwrap();
+        let values = Vec::from_iter(found.iter().flat_map(|it| it.column(0).as_primitive::<Int64Type>().values().to_vec()));
+        assert_eq!((values.len(), values.iter().sum::<i64>()), wanted, "{sql}");
+    }
+}
+
 async fn memory_reserved_for_threads_does_not_count_against_the_statement() {
     for threads in [1, 24] {
         let limits = ProcessLimits { memory_bytes: 256 << 20, threads, ..LIMITS };

@@ -207,16 +207,17 @@ impl Execution<'_> {
         let limits =
             turn.memory.limits(asked.call.bounds.memory.map(|own| own.0), asked.time_left(), control.spill.clone());
         let taken = statements.process_pool.take(&limits, &asked.zoned(sql), asked.max_rows).await;
-        Ok(LeasedProcess { process: taken.map_err(|error| asked.process_error(error))?, turn, limits })
+        let mut process = taken.map_err(|error| asked.process_error(error))?;
+        if asked.call.meter.is_traced() {
+            process.profile().await.map_err(|error| asked.process_error(error))?;
+        }
+        Ok(LeasedProcess { process, turn, limits })
     }
 
     /// Runs the statement, and returns once its first rows have arrived.
     async fn answer(self, leased: LeasedProcess, coverage: Coverage) -> Result<Answer, StatementError> {
         let asked = self.asked;
-        let LeasedProcess { mut process, turn, limits } = leased;
-        if asked.call.meter.is_traced() {
-            process.profile().await.map_err(|error| asked.process_error(error))?;
-        }
+        let LeasedProcess { process, turn, limits } = leased;
         let mut running = process.run().await.map_err(|error| asked.process_error(error))?;
         let first = match running.next().await.map_err(|error| asked.process_error(error))? {
             Some(rows) => ResultItem::Rows(rows),

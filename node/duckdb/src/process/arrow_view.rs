@@ -36,6 +36,14 @@ pub(super) fn max_rows(tree: &str) -> usize {
     }
 }
 
+/// Whether the statement with this syntax tree scans one table once, in any plan that DuckDB may choose.
+pub(super) fn scans_once(tree: &str) -> bool {
+    let tree = tree.to_ascii_lowercase();
+    let has_others = [r#""type":"join""#, r#""class":"subquery""#, r#""class":"window""#, r#""type":"show_ref""#];
+    // A reference to a WITH clause looks like a table.
+    tree.matches(r#""type":"base_table""#).count() == 1 && !has_others.iter().any(|node| tree.contains(node))
+}
+
 /// Whether a statement may compare two sums of the same floating-point numbers, as in `s = (SELECT max(s) …)`. Over a
 /// table, DuckDB computes them once. Over a view, it may add them twice, in different orders.
 pub(super) fn may_sum_twice(sql: &str, table: &Table) -> bool {

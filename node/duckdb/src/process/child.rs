@@ -9,7 +9,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use duckdb::Connection;
 
-use super::checked::CheckedStatements;
+use super::checked::{CheckedStatements, Reading};
 use super::confine::confine;
 use super::tables::StatementTables;
 use super::watchdog::WatchedInput;
@@ -39,7 +39,7 @@ const VIEWS_SHARE: u64 = 5;
 /// Call it before anything else in the process, since it lowers the process' limits for good.
 pub fn run_child(trial: TableTrial) -> ExitCode {
     let Ok((tag, head)) = read_frame(&mut io::stdin()) else { return ExitCode::FAILURE };
-    let body = move || answer_one(tag, &head, trial, io::stdin().lock(), io::BufWriter::new(io::stdout().lock()));
+    let body = move || answer_one(tag, &head, trial, io::stdin(), io::BufWriter::new(io::stdout().lock()));
     match nice::spawn_for_statements("statement", body).map(thread::JoinHandle::join) {
         Ok(Ok(Ok(()))) => ExitCode::SUCCESS,
         // The parent has closed the pipes, or the process could not start.
@@ -47,7 +47,7 @@ pub fn run_child(trial: TableTrial) -> ExitCode {
     }
 }
 
-fn answer_one(tag: u8, head: &[u8], trial: TableTrial, mut input: impl Read, mut output: impl Write) -> io::Result<()> {
+fn answer_one(tag: u8, head: &[u8], trial: TableTrial, mut input: impl Read + Send, mut output: impl Write) -> io::Result<()> {
     if tag == request_tag::SCRATCH {
         return scratch_server::serve(head, trial, &mut input, &mut output);
     }
@@ -75,7 +75,7 @@ fn answer_one(tag: u8, head: &[u8], trial: TableTrial, mut input: impl Read, mut
     output.flush()
 }
 
-fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -> Result<(), ChildError> {
+fn serve(tag: u8, head: &[u8], input: &mut (impl Read + Send), output: &mut impl Write) -> Result<(), ChildError> {
     let head: Head = serde_json::from_slice(head).map_err(broken)?;
     if tag != request_tag::HEAD || head.version != VERSION {
         return Err(broken("the request is from another build"));
@@ -105,7 +105,8 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         confinement.watchdog.begin(Duration::from_millis(statement.time_millis), None);
         zone.follow(&connection, &statement.sql)?;
         // This check runs while the statement's rows are being sent.
-        let max_view_rows = checked.check(&connection, &statement.sql)?;
+        let Reading { max_view_rows, scans_once } = checked.check(&connection, &statement.sql)?;
+        tables.may_stream = scans_once && spill.is_some();
         let planned = tables.load(
             &statement.sql,
             max_view_rows,
@@ -115,7 +116,11 @@ fn serve(tag: u8, head: &[u8], input: &mut impl Read, output: &mut impl Write) -
         if tables.have_replaced_views {
             checked.needs_tables(&statement.sql);
         }
-        let is_truncated = answer_with(&connection, &statement, planned, output)?;
+        let answer = |mut output: &mut dyn Write| answer_with(&connection, &statement, planned, &mut output);
+        let is_truncated = match tables.stream.take().zip(spill) {
+            Some((stream, spill)) => stream.run(input, output, spill, answer)?,
+            None => answer(output)?,
+        };
         let profile = if tables.is_profiled && !is_truncated { profile::end(&connection).0 } else { Vec::new() };
         write_frame(output, response_tag::END, &[&[u8::from(is_truncated)][..], &profile].concat())?;
         output.flush()?;

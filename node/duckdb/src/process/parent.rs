@@ -183,7 +183,7 @@ impl QueryProcess {
         self.write(request_tag::PLAN, &[]).await
     }
 
-    /// Asks for [`ProcessAnswer::profile`]. Call it before [`Self::run`].
+    /// Asks for [`ProcessAnswer::profile`]. Call it before any rows are sent.
     pub async fn profile(&mut self) -> Result<(), ProcessError> {
         self.write(request_tag::PROFILE, &[]).await
     }

@@ -1,7 +1,7 @@
 //! The tables that are sent with the statements of a query process.
 //!
 //! At first, they are views of the rows as they arrive. Beyond a limit, all of them become DuckDB's own tables, which
-//! can spill and have statistics. Creating a view takes longer than most statements on a few rows, so views are kept
+//! can spill and have statistics, unless the rest of the rows can be [streamed](super::streaming). Creating a view takes longer than most statements on a few rows, so views are kept
 //! for the next statement that has the same tables.
 //!
 //! The views are created, and the statement is parsed, while the rows are being sent.
@@ -18,6 +18,7 @@ use raftduck_rows::{arrow_schema, batch};
 use super::arrow_view;
 use super::keys::KeySource;
 use super::parent::TABLE_NUMBER_BYTES;
+use super::streaming::Stream;
 use super::{ChildError, broken, read_frame, request_tag, response_tag, write_frame};
 use crate::arrow_result::{self, Prepared};
 use crate::arrow_scan::{self, ArrowScan};
@@ -47,6 +48,10 @@ pub(super) struct StatementTables<'a> {
     /// Whether the views of the current statement had to become tables.
     pub have_replaced_views: bool,
     pub is_profiled: bool,
+    /// Whether the current statement may run before it has all rows.
+    pub may_stream: bool,
+    /// Set if [`Self::load`] has returned early for that.
+    pub stream: Option<Stream>,
 }
 
 /// A table of a statement.
@@ -99,6 +104,8 @@ impl<'a> StatementTables<'a> {
             whole_blocks: None,
             have_replaced_views: false,
             is_profiled: false,
+            may_stream: false,
+            stream: None,
         })
     }
 
@@ -134,6 +141,9 @@ impl<'a> StatementTables<'a> {
                 request_tag::ROWS => {
                     let number = bytes.first_chunk().ok_or_else(|| broken("rows came without a table"))?;
                     self.add(u32::from_le_bytes(*number) as usize, bytes.slice(TABLE_NUMBER_BYTES..), max_view_rows)?;
+                    if self.stream.is_some() {
+                        return Ok(planned);
+                    }
                 }
                 request_tag::KEYS => {
                     let (table, column): (String, String) = serde_json::from_slice(&bytes).map_err(broken)?;
@@ -208,6 +218,13 @@ impl<'a> StatementTables<'a> {
         let views = self.incoming.iter().filter(|incoming| incoming.view.is_some());
         let (bytes, rows) = views.fold((0, 0), |(bytes, rows), view| (bytes + view.bytes, rows + view.keys.rows()));
         if bytes > self.max_view_bytes || rows > max_view_rows {
+            if let [IncomingTable { table, view: Some(view), rows: encoded, .. }] = &mut self.incoming[..]
+                && self.may_stream
+            {
+                encoded.clear();
+                self.stream = Some(Stream { feed: view.feed(), schema: arrow_schema::of_answer(table) });
+                return Ok(());
+            }
             self.incoming.iter_mut().try_for_each(|incoming| incoming.replace_view(self.connection))?;
             self.have_replaced_views = true;
         }
