@@ -83,8 +83,12 @@ impl ArrowScan {
 
     /// An empty scan for batches with this schema.
     pub fn new(schema: SchemaRef) -> Result<Self, Fault> {
-        let rows =
-            Arc::new(Rows { schema: appendable::schema(schema)?, pieces: RwLock::default(), feed: Mutex::default(), read: Mutex::default() });
+        let rows = Arc::new(Rows {
+            schema: appendable::schema(schema)?,
+            pieces: RwLock::default(),
+            feed: Mutex::default(),
+            read: Mutex::default(),
+        });
         let mut scans = SCANS.lock();
         let number = loop {
             let number = (RandomState::new().hash_one(()) >> 1).cast_signed();
@@ -168,7 +172,11 @@ impl VTab for SentRows {
         let rows = unsafe { &*init.get_bind_data::<Self::BindData>() };
         let feed = rows.feed.lock().clone();
         feed.iter().try_for_each(|feed| feed.begin_scan())?;
-        init.set_max_threads(if feed.is_some() { u32::MAX.into() } else { (rows.count() / ROWS_PER_THREAD).max(1) as u64 });
+        init.set_max_threads(if feed.is_some() {
+            u32::MAX.into()
+        } else {
+            (rows.count() / ROWS_PER_THREAD).max(1) as u64
+        });
         let columns = init.get_column_indices().into_iter().map(|column| column as usize).collect();
         Ok(Cursor { next: AtomicUsize::new(0), columns, feed })
     }

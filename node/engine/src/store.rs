@@ -135,7 +135,7 @@ impl Store {
         let queue = Arc::new(Semaphore::new(QUEUE_BYTES));
         let slots = Slots::new(&options).map_err(io)?;
         let exports = Exporter::new(folder.join(EXPORTS)).map_err(io)?;
-        let memory = MemoryLimit::new(connector.connect().map_err(OpenError::Engine)?, options.memory_bytes);
+        let memory = MemoryLimit::new(connector.connect().map_err(OpenError::Engine)?, &options);
         let shared = Arc::new(Shared::new(&folder, options, running, memory, opened.found).map_err(io)?);
         let tombstones = sweep::read_tombstones(&opened.connection).map_err(OpenError::Engine)?;
         *shared.tombstones.lock() = tombstones.map(|(label, table)| (shared.aliases().owner(label), table));

@@ -293,7 +293,8 @@ async fn rows_that_are_scanned_once_are_all_read_as_they_arrive() {
             process.rows(table, rows).await.unwrap();
         }
         let found = rows_of(process.run().await.unwrap()).await.unwrap();
-        let values = Vec::from_iter(found.iter().flat_map(|it| it.column(0).as_primitive::<Int64Type>().values().to_vec()));
+        let values =
+            Vec::from_iter(found.iter().flat_map(|it| it.column(0).as_primitive::<Int64Type>().values().to_vec()));
         assert_eq!((values.len(), values.iter().sum::<i64>()), wanted, "{sql}");
     }
 }

@@ -47,7 +47,13 @@ pub fn run_child(trial: TableTrial) -> ExitCode {
     }
 }
 
-fn answer_one(tag: u8, head: &[u8], trial: TableTrial, mut input: impl Read + Send, mut output: impl Write) -> io::Result<()> {
+fn answer_one(
+    tag: u8,
+    head: &[u8],
+    trial: TableTrial,
+    mut input: impl Read + Send,
+    mut output: impl Write,
+) -> io::Result<()> {
     if tag == request_tag::SCRATCH {
         return scratch_server::serve(head, trial, &mut input, &mut output);
     }

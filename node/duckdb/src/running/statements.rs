@@ -117,6 +117,18 @@ impl RunningQueries {
         self.interrupt_last_of(|statement| statement.arrived > arrived && !statement.is_committed.load(Relaxed))
     }
 
+    /// Of several queries that hold more than this, ends the last to arrive, if it can run again.
+    pub fn interrupt_youngest_holding(&self, bytes: u64) {
+        let mut large = self.statements(SHORT);
+        large.retain(|query| query.memory_bytes() > bytes);
+        large.sort_by_key(|query| query.statement.as_ref().map(|it| it.arrived));
+        let can_rerun = |query: &&Arc<Query>| query.statement.as_ref().is_some_and(|it| !it.is_committed.load(Relaxed));
+        // One that is ending frees its memory soon.
+        if large.iter().all(|query| query.ended.get().is_none()) {
+            large.iter().skip(1).rfind(can_rerun).inspect(|query| self.end(query, EndReason::Memory));
+        }
+    }
+
     fn interrupt_last_of(&self, gives_way: impl Fn(&Statement) -> bool) -> bool {
         let queries = self.statements(SHORT);
         if queries.iter().any(|query| query.ended.get() == Some(&EndReason::Memory)) {

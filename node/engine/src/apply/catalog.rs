@@ -261,7 +261,7 @@ impl Catalog {
     /// An empty catalog for a store with these options.
     pub(crate) fn of(options: &StoreOptions) -> Self {
         let learned = KnownSchemas { pads: PaddedTables::at(options.level), ..KnownSchemas::default() };
-        let (memory_bytes, spill_bytes) = (options.memory_bytes, options.spill_bytes);
+        let (memory_bytes, spill_bytes) = (options.memory_bytes, options.assured_spill_bytes());
         Self { learned: Arc::new(learned), memory_bytes, spill_bytes, ..Self::default() }
     }
 

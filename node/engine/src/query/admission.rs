@@ -23,6 +23,9 @@ use crate::store::{Store, WeakStore};
 /// A query that seems to end within this time stays on the store's file.
 const SOON: Duration = Duration::from_secs(30);
 
+/// Beyond this, the store may be ending the query for its own needs, which do not pass.
+const MAX_YIELDS: u32 = 8;
+
 /// How much memory the operators of an attempt may hold.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Grant {
@@ -43,6 +46,8 @@ pub(super) struct Admission {
     ticket: Ticket,
     slot: Option<Slot>,
     grant: Grant,
+    /// How often it has given way to others.
+    yields: u32,
     /// The last attempt, and its limit.
     last: Option<(Arc<Query>, u64)>,
     source: Source,
@@ -61,6 +66,7 @@ impl Admission {
             ticket: store.slots().lanes.ticket(Some(spec.caller)),
             slot: None,
             grant: Grant::Shared,
+            yields: 0,
             last: None,
             source: Source::File,
             alone: None,
@@ -157,8 +163,11 @@ impl Admission {
         let options = &store.shared().options;
         let most = options.lone_query_bytes().min(self.spec.memory_bytes.unwrap_or(u64::MAX));
         let had_all = bytes >= most && !query.had_company() && query.ended().is_none();
+        let has_yielded = query.had_company() && query.ended().is_some();
+        self.yields += u32::from(has_yielded);
         self.grant = match self.grant {
             Grant::Shared if !had_all => Grant::Alone,
+            grant if has_yielded && self.yields <= MAX_YIELDS => grant,
             Grant::Shared | Grant::Alone if bytes > options.query_memory_bytes => Grant::Frugal,
             _ => return false,
         };

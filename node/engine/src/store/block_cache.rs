@@ -47,6 +47,6 @@ impl BlockCache {
         }
         self.file_bytes = Some(file);
         let evicted = grown.min(MAX_TRIM_BYTES).min(cached.min(used).saturating_sub(RESERVE_BYTES));
-        if evicted > 0 { shared.memory.evict_to(used - evicted) } else { Ok(()) }
+        if evicted > 0 { shared.memory.evict_to(used - evicted).map(drop) } else { Ok(()) }
     }
 }

@@ -36,6 +36,7 @@ pub(super) const CACHED_BLOCKS: &str = "
     FROM duckdb_eviction_queues() WHERE queue_type LIKE 'BLOCK%'";
 /// The fields of [`MemoryUsage`].
 const MEMORY_USAGE: &str = "
+    sum(temporary_storage_bytes)::UBIGINT,
     sum(memory_usage_bytes)::UBIGINT,
     greatest(sum(memory_usage_bytes) - any_value(blocks), 0)::UBIGINT,
     greatest(sum(memory_usage_bytes) FILTER (
@@ -101,6 +102,10 @@ impl Shared {
             if used + needed <= self.memory.current_bytes() {
                 return Ok(());
             }
+        }
+        // Queries that spill fill any limit, but with blocks that they can do without.
+        if self.memory.query_bytes() > 0 && self.memory.evict_to(self.memory.current_bytes().saturating_sub(needed))? {
+            return Ok(());
         }
         Err(Fault::Memory(format!("{used} bytes are in use, and {needed} more are needed to commit")))
     }
@@ -199,6 +204,8 @@ impl Shared {
 /// DuckDB's memory, in bytes.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct MemoryUsage {
+    /// On the volume.
+    pub spilled: u64,
     pub total: u64,
     /// Without [`CACHED_BLOCKS`].
     pub held: u64,
@@ -214,6 +221,6 @@ impl MemoryUsage {
 
 pub(crate) fn memory_usage(connection: &Connection) -> Result<MemoryUsage, Fault> {
     let sql = format!("SELECT {MEMORY_USAGE} FROM duckdb_memory(), ({CACHED_BLOCKS})");
-    let (total, held, tables) = connection.query_row(&sql, [], |row| row.try_into())?;
-    Ok(MemoryUsage { total, held, tables })
+    let (spilled, total, held, tables) = connection.query_row(&sql, [], |row| row.try_into())?;
+    Ok(MemoryUsage { spilled, total, held, tables })
 }

@@ -1,4 +1,4 @@
-//! DuckDB's memory limit, which follows the demand.
+//! DuckDB's limits of memory and spill, which follow the demand.
 //!
 //! DuckDB fills any limit with cached blocks, and then the rest of the process could not grow. So the limit is
 //! [`StoreOptions::memory_bytes`], and only queries that need more borrow what the machine has free. Queries can pin all
@@ -34,6 +34,7 @@ struct State {
     set_bytes: u64,
     /// The number of writers that have the reserve.
     writers: usize,
+    spill_bytes: u64,
 }
 
 impl State {
@@ -48,8 +49,9 @@ impl State {
 }
 
 impl MemoryLimit {
-    pub(crate) fn new(connection: Connection, bytes: u64) -> Self {
-        let state = State { connection, bytes, set_bytes: bytes, writers: 0 };
+    pub(crate) fn new(connection: Connection, options: &StoreOptions) -> Self {
+        let (bytes, spill_bytes) = (options.memory_bytes, options.assured_spill_bytes());
+        let state = State { connection, bytes, set_bytes: bytes, writers: 0, spill_bytes };
         Self { state: Mutex::new(state), query_bytes: AtomicU64::new(0) }
     }
 
@@ -61,11 +63,11 @@ impl MemoryLimit {
         self.query_bytes.load(Relaxed)
     }
 
-    /// Has DuckDB evict cached blocks until it holds no more than this, if it can.
-    pub(crate) fn evict_to(&self, bytes: u64) -> Result<(), Fault> {
+    /// Has DuckDB evict blocks until it holds no more than this. Returns whether it could.
+    pub(crate) fn evict_to(&self, bytes: u64) -> Result<bool, Fault> {
         let mut state = self.state.lock();
         let before = state.set_bytes;
-        if state.set(bytes).is_ok() { state.set(before) } else { Ok(()) }
+        if state.set(bytes).is_ok() { state.set(before).map(|()| true) } else { Ok(false) }
     }
 }
 
@@ -103,16 +105,31 @@ impl Shared {
     }
 
     fn adapt_limit(&self) -> Result<(), Fault> {
+        let usage = self.running.runs_for(INTERVAL / 2).then(|| memory_usage(&self.memory.state.lock().connection));
+        let usage = usage.transpose()?.unwrap_or_default();
+        self.running.sample(usage.operators());
         let mut state = self.memory.state.lock();
-        let usage = self.running.runs_for(INTERVAL / 2).then(|| memory_usage(&state.connection)).transpose()?;
-        let usage = usage.unwrap_or_default();
         // Less than this is not worth a reserve, and may be no query's at all.
         let held = Some(usage.operators()).filter(|held| *held > self.options.memory_bytes / 8).unwrap_or_default();
         self.memory.query_bytes.store(held, Relaxed);
         state.bytes = next_limit(&self.options, state.bytes, usage, Machine::current());
         self.enforce_limit(&mut state);
-        drop(state);
-        self.running.sample(usage.operators());
+        // Each query uses all threads, so taking turns costs no time, while spilling does.
+        if held > state.bytes / 4 * 3 {
+            self.running.interrupt_youngest_holding(self.options.query_memory_bytes);
+        }
+        self.adapt_spill(&mut state, usage.spilled)
+    }
+
+    /// Lets queries spill for as long as that stops no writes.
+    fn adapt_spill(&self, state: &mut State, spilled: u64) -> Result<(), Fault> {
+        let (least, most) = (self.options.assured_spill_bytes(), self.options.spill_bytes);
+        let spare = if spilled > least / 4 { self.checkpoints.spare_bytes() } else { 0 };
+        let bytes = spilled.saturating_add(spare).clamp(least, most);
+        if bytes.abs_diff(state.spill_bytes) > least / 16 {
+            state.connection.execute_batch(&format!("SET GLOBAL max_temp_directory_size = '{bytes}B'"))?;
+            state.spill_bytes = bytes;
+        }
         Ok(())
     }
 }
@@ -154,7 +171,7 @@ mod tests {
         let next = |available_memory, limit: u64, operators: u64, total: u64| {
             let options = StoreOptions::new(machine.engine_bytes(), 2, PathBuf::new(), Arc::new(|_| {}));
             let options = StoreOptions { max_memory_bytes: machine.max_engine_bytes(), available_memory, ..options };
-            let usage = MemoryUsage { total: total << 20, held: operators << 20, tables: 0 };
+            let usage = MemoryUsage { total: total << 20, held: operators << 20, ..MemoryUsage::default() };
             next_limit(&options, limit << 20, usage, machine) >> 20
         };
         let (idle, busy, full, unknown) = (|| Some(3_000 << 20), || Some(1_500 << 20), || Some(0), || None);

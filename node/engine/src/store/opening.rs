@@ -130,7 +130,7 @@ pub(crate) struct LoadedState {
 fn open_instance(options: &StoreOptions) -> Result<Connection, Fault> {
     let open = || {
         nice::lower_this_thread(Priority::Engine);
-        let spill = Some((options.spill.as_path(), options.spill_bytes));
+        let spill = Some((options.spill.as_path(), options.assured_spill_bytes()));
         instance::open(&InstanceLimits {
             memory_bytes: options.memory_bytes,
             threads: options.threads,
@@ -171,7 +171,7 @@ fn read_file(file: &Path, options: &StoreOptions) -> Result<OpenedFile, Fault> {
     let attachment = Attachment::new(&connection, file, options.memory_bytes)?;
     let doublewrite = Doublewrite::new(file)?;
     system_tables::prepare(&connection)?;
-    instance::harden_except(&connection, &["max_vacuum_tasks", "memory_limit"])?;
+    instance::harden_except(&connection, &["max_vacuum_tasks", "memory_limit", "max_temp_directory_size"])?;
 
     let applied = system_tables::read_applied(&connection)?;
     let mut keys = system_tables::read_keys(&connection, None, &applied, options.keys_per_partition)?;

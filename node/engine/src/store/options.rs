@@ -35,7 +35,7 @@ pub struct StoreOptions {
     pub threads: usize,
     /// The folder to which queries and large transactions spill. It is emptied when the store is opened.
     pub spill: PathBuf,
-    /// How much they may spill, in bytes.
+    /// How much they may spill, in bytes, if the volume has so much to spare.
     pub spill_bytes: u64,
     /// The size of a transaction, in bytes of unpacked rows. DuckDB takes up to twice as much until the next
     /// checkpoint, and can spill little of it: a column's newest segments grow from 2 KiB by doubling, and only whole
@@ -110,7 +110,7 @@ impl StoreOptions {
             query_memory_bytes: memory_bytes / 2 / (concurrent_queries as u64 + 1),
             threads,
             spill,
-            spill_bytes: 4 << 30,
+            spill_bytes: ASSURED_SPILL_BYTES,
             unpacked_bytes: (memory_bytes / 8).min(64 << 20) as usize,
             buffer_bytes: if is_small { 0 } else { (memory_bytes / 4).min(512 << 20) as usize },
             gather_time: Duration::ZERO,
@@ -149,6 +149,11 @@ impl StoreOptions {
         self.max_memory_bytes / 4 * 3
     }
 
+    /// How much may be spilled however full the volume is.
+    pub(crate) fn assured_spill_bytes(&self) -> u64 {
+        self.spill_bytes.min(ASSURED_SPILL_BYTES)
+    }
+
     /// What transactions and checkpoints get beyond the limit, if queries come near that.
     pub(crate) fn reserve_bytes(&self) -> u64 {
         self.memory_bytes / 4
@@ -165,6 +170,7 @@ impl StoreOptions {
     }
 }
 
+const ASSURED_SPILL_BYTES: u64 = 4 << 30;
 /// A store with less memory does one thing at a time.
 const SMALL_BYTES: u64 = 512 << 20;
 

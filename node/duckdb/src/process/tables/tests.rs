@@ -44,7 +44,7 @@ fn up_to(count: i64) -> RecordBatch {
 fn load<'a>(tables: &mut StatementTables<'a>, sql: &str, frames: &[Frame]) -> (Option<Prepared<'a>>, Vec<u8>) {
     let (mut input, mut output) = (Vec::new(), Vec::new());
     frames.iter().for_each(|(tag, bytes)| write_frame(&mut input, *tag, bytes).unwrap());
-    let max_view_rows = CheckedStatements::default().check(tables.connection, sql).unwrap();
+    let max_view_rows = CheckedStatements::default().check(tables.connection, sql).unwrap().max_view_rows;
     (tables.load(sql, max_view_rows, &mut input.as_slice(), &mut output).unwrap(), output)
 }
 
@@ -195,7 +195,7 @@ fn a_statement_whose_views_became_tables_begins_with_tables() {
         assert_eq!(tables.have_replaced_views, expected);
         tables.clear().unwrap();
     }
-    assert_ne!(checked.check(&connection, sql).unwrap(), 0);
+    assert_ne!(checked.check(&connection, sql).unwrap().max_view_rows, 0);
     checked.needs_tables(sql);
-    assert_eq!(checked.check(&connection, sql).unwrap(), 0);
+    assert_eq!(checked.check(&connection, sql).unwrap().max_view_rows, 0);
 }
