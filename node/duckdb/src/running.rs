@@ -306,7 +306,7 @@ impl RunningQueries {
     /// queries, or 0 if this caller's queries need not end for them. The higher it was, the less time a reader has.
     pub fn end_unread(&self, waiting: usize, crowd: impl Fn(u64) -> usize) {
         let mut queries = self.queries.lock().clone();
-        queries.retain(|query| query.is_registered());
+        queries.retain(|query| query.is_registered() && !query.can_rerun());
         let ending = queries.iter().filter(|query| query.ended.get() == Some(&EndReason::Unread)).count();
         let overdue = |query: &Arc<Query>| {
             let others = crowd(query.caller) as u64;

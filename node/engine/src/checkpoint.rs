@@ -94,7 +94,7 @@ fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
             Err(fault) if is_refused(&fault) => {
                 let waited = begun.elapsed();
                 if waited > checkpoint_patience || shared.is_filling() {
-                    shared.running.ask_to_leave(waited.max(checkpoint_patience.min(LONG_READ)));
+                    shared.running.ask_to_leave(waited.max(LONG_READ).min(checkpoint_patience));
                 }
                 if waited > longest_copy {
                     shared.running.end_copies_older_than(longest_copy);

@@ -223,7 +223,7 @@ impl Execution<'_> {
             Some(rows) => ResultItem::Rows(rows),
             None => ResultItem::End { truncated: running.truncated() },
         };
-        let schema = running.schema.clone();
+        let (schema, waiters) = (running.schema.clone(), turn.memory.waiters());
         let state =
             (Some(first), running, turn, self.statements.process_pool.clone(), limits, asked.call.meter.clone());
         let pieces: ResultStream = stream::unfold(Some(state), move |state| async move {
@@ -243,7 +243,7 @@ impl Execution<'_> {
         })
         .boxed();
         let (turns, caller) = (self.statements.process_turns.regular.clone(), asked.call.caller.number());
-        let pieces = end_if_unread(pieces, move || turns.crowd(caller));
+        let pieces = end_if_unread(pieces, move || turns.crowd(caller).max(waiters()));
         Ok(Answer { schema, coverage, pieces })
     }
 }

@@ -1,7 +1,7 @@
 //! How query processes divide their memory. A process cannot raise its limit later, so one of them at a time gets a large
 //! one in advance, and the others an equal share.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -13,8 +13,7 @@ use crate::spill::SpillFolder;
 /// The least memory with which a worker's query process can start.
 const MIN_WORKER_SHARE: u64 = 64 << 20;
 
-/// Clones share the large limit.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct ProcessShares {
     /// The number of processes for long queries.
     pub count: usize,
@@ -22,6 +21,8 @@ pub struct ProcessShares {
     large_bytes: u64,
     threads: usize,
     large: Arc<Semaphore>,
+    /// Each statement that waits for the large limit has a clone.
+    waiting: Arc<()>,
 }
 
 /// The memory of one process.
@@ -29,6 +30,8 @@ pub struct ProcessMemory {
     bytes: u64,
     threads: usize,
     _large: Option<OwnedSemaphorePermit>,
+    /// None for a share, for which nobody waits.
+    waiting: Option<Weak<()>>,
 }
 
 impl ProcessShares {
@@ -48,7 +51,7 @@ impl ProcessShares {
 
     fn new(count: usize, share_bytes: u64, large_bytes: u64, threads: usize) -> Self {
         let (large_bytes, large) = (large_bytes.max(share_bytes), Arc::new(Semaphore::new(1)));
-        Self { count, share_bytes, large_bytes, threads, large }
+        Self { count, share_bytes, large_bytes, threads, large, waiting: Arc::default() }
     }
 
     pub fn share(&self) -> ProcessMemory {
@@ -62,6 +65,7 @@ impl ProcessShares {
 
     /// Waits for the large limit.
     pub async fn wait_for_large(&self) -> ProcessMemory {
+        let _waiting = Arc::clone(&self.waiting);
         self.memory(Arc::clone(&self.large).acquire_owned().await.ok())
     }
 
@@ -72,11 +76,18 @@ impl ProcessShares {
 
     fn memory(&self, large: Option<OwnedSemaphorePermit>) -> ProcessMemory {
         let bytes = if large.is_some() { self.large_bytes } else { self.share_bytes };
-        ProcessMemory { bytes, threads: self.threads, _large: large }
+        let waiting = large.as_ref().map(|_| Arc::downgrade(&self.waiting));
+        ProcessMemory { bytes, threads: self.threads, _large: large, waiting }
     }
 }
 
 impl ProcessMemory {
+    /// Tells how many statements wait for this memory.
+    pub fn waiters(&self) -> impl Fn() -> usize + Send + use<> {
+        let waiting = self.waiting.clone();
+        move || waiting.as_ref().map_or(0, |waiting| waiting.strong_count().saturating_sub(1))
+    }
+
     /// The limits of a process whose caller may have `own_bytes`.
     pub fn limits(&self, own_bytes: Option<u64>, time: Duration, spill: Option<SpillFolder>) -> ProcessLimits {
         let memory_bytes = self.bytes.min(own_bytes.unwrap_or(u64::MAX));

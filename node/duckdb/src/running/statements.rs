@@ -52,6 +52,11 @@ impl Query {
         self.statement.iter().for_each(|statement| statement.is_committed.store(true, Relaxed));
     }
 
+    /// Whether it is a client's query of which no row has left the store.
+    pub(super) fn can_rerun(&self) -> bool {
+        self.statement.as_ref().is_some_and(|statement| !statement.is_committed.load(Relaxed))
+    }
+
     /// Whether another long query has run beside it.
     pub fn had_company(&self) -> bool {
         self.statement.as_ref().is_some_and(|statement| statement.had_company.load(Relaxed))
@@ -122,10 +127,9 @@ impl RunningQueries {
         let mut large = self.statements(SHORT);
         large.retain(|query| query.memory_bytes() > bytes);
         large.sort_by_key(|query| query.statement.as_ref().map(|it| it.arrived));
-        let can_rerun = |query: &&Arc<Query>| query.statement.as_ref().is_some_and(|it| !it.is_committed.load(Relaxed));
         // One that is ending frees its memory soon.
         if large.iter().all(|query| query.ended.get().is_none()) {
-            large.iter().skip(1).rfind(can_rerun).inspect(|query| self.end(query, EndReason::Memory));
+            large.iter().skip(1).rfind(|query| query.can_rerun()).inspect(|query| self.end(query, EndReason::Memory));
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raftduck_duckdb::lanes::{Slot, Ticket};
-use raftduck_duckdb::running::Query;
+use raftduck_duckdb::running::{EndReason, Query};
 use raftduck_duckdb::{QueryError, QueuePause};
 use raftduck_model::limits;
 use tokio::sync::OwnedMutexGuard;
@@ -132,7 +132,8 @@ impl Admission {
                 () = attempt.finished() => true,
                 is_promoted = self.ticket.promote(slot) => is_promoted,
             };
-            if !may_go_on {
+            // An attempt that was ended may have rows waiting before its error.
+            if !may_go_on || attempt.query.ended() == Some(EndReason::Memory) && slot.expires().is_some() {
                 self.slot = None;
                 return None;
             }
@@ -165,6 +166,7 @@ impl Admission {
         let had_all = bytes >= most && !query.had_company() && query.ended().is_none();
         let has_yielded = query.had_company() && query.ended().is_some();
         self.yields += u32::from(has_yielded);
+        self.alone.take_if(|_| has_yielded);
         self.grant = match self.grant {
             Grant::Shared if !had_all => Grant::Alone,
             grant if has_yielded && self.yields <= MAX_YIELDS => grant,
@@ -194,21 +196,25 @@ async fn wait_for_memory(store: &Store, arrived: Instant) -> (OwnedMutexGuard<()
             sleep(INTERVAL).await;
         }
         drop(alone);
+        // The reader of such a query may itself be waiting for this one, on another store.
+        shared.running.end_unread(1, |_| 1);
         sleep(INTERVAL).await;
     }
 }
 
 /// Returns once the store has asked the query to leave its file, and starting again on a copy is worth it.
 async fn should_copy(store: &WeakStore, spec: &QuerySpec, query: &Query) {
+    query.asked_to_leave().await;
+    // DuckDB's estimate can stay just below its end for any time, so it is trusted only once.
+    if query.progress().is_some_and(|done| query.age().as_secs_f64() * (1.0 - done) < SOON.as_secs_f64() * done) {
+        sleep(SOON).await;
+    }
     loop {
-        query.asked_to_leave().await;
         let (run, left) = (query.age(), query.deadline().saturating_duration_since(Instant::now()));
-        let rest = query.progress().filter(|done| *done > 0.0).map(|done| run.as_secs_f64() * (1.0 / done - 1.0));
-        let is_worth_it = rest.is_none_or(|rest| rest > SOON.as_secs_f64())
-            && left.as_secs_f64() > 2.0 * (run.as_secs_f64() + rest.unwrap_or_default());
-        if is_worth_it && copy::fits(store, spec).await {
+        if left > 3 * run && copy::fits(store, spec).await {
             return tracing::info!(?run, "a long query starts again on a copy of its rows, so that checkpoints go on");
         }
-        sleep(SOON / 10).await;
+        sleep(SOON).await;
+        query.asked_to_leave().await;
     }
 }

@@ -55,7 +55,9 @@ impl InputCopy {
         transaction::commit(connection)?;
         query.stops_reading();
         // Rows that fill no row group are in memory until then, where they count as the store's own.
-        copy.connection.execute_batch(&format!("CHECKPOINT {database}"))?;
+        let written = copy.connection.execute_batch(&format!("CHECKPOINT {database}"));
+        // It lacks memory or disk space. The store itself is unharmed.
+        written.map_err(|error| QueryError::Memory(error.to_string()))?;
         tables().try_for_each(|(name, table)| view::create(connection, table, &format!("FROM {name}")))?;
         session.scans().into_iter().for_each(ArrowScan::clear);
         transaction::begin_read(connection)?;

@@ -4,7 +4,7 @@
 //! [`StoreOptions::memory_bytes`], and only queries that need more borrow what the machine has free. Queries can pin all
 //! of a limit, so writers get a reserve on top of it while they work.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ pub(crate) struct MemoryLimit {
     state: Mutex<State>,
     /// What the operators of all queries held when it was last measured.
     query_bytes: AtomicU64,
+    /// The number of [`Reserve`]s.
+    writers: AtomicUsize,
 }
 
 struct State {
@@ -32,8 +34,6 @@ struct State {
     bytes: u64,
     /// What DuckDB was told.
     set_bytes: u64,
-    /// The number of writers that have the reserve.
-    writers: usize,
     spill_bytes: u64,
 }
 
@@ -46,13 +46,18 @@ impl State {
         }
         Ok(())
     }
+
+    fn evict_to(&mut self, bytes: u64) -> Result<bool, Fault> {
+        let before = self.set_bytes;
+        if self.set(bytes).is_ok() { self.set(before).map(|()| true) } else { Ok(false) }
+    }
 }
 
 impl MemoryLimit {
     pub(crate) fn new(connection: Connection, options: &StoreOptions) -> Self {
         let (bytes, spill_bytes) = (options.memory_bytes, options.assured_spill_bytes());
-        let state = State { connection, bytes, set_bytes: bytes, writers: 0, spill_bytes };
-        Self { state: Mutex::new(state), query_bytes: AtomicU64::new(0) }
+        let state = State { connection, bytes, set_bytes: bytes, spill_bytes };
+        Self { state: Mutex::new(state), query_bytes: AtomicU64::new(0), writers: AtomicUsize::new(0) }
     }
 
     pub(crate) fn current_bytes(&self) -> u64 {
@@ -65,41 +70,41 @@ impl MemoryLimit {
 
     /// Has DuckDB evict blocks until it holds no more than this. Returns whether it could.
     pub(crate) fn evict_to(&self, bytes: u64) -> Result<bool, Fault> {
-        let mut state = self.state.lock();
-        let before = state.set_bytes;
-        if state.set(bytes).is_ok() { state.set(before).map(|()| true) } else { Ok(false) }
+        self.state.lock().evict_to(bytes)
     }
 }
 
-/// Memory beyond the limit of queries. It is given back when this is dropped.
+/// A writer's claim to memory beyond the limit of queries.
 pub(crate) struct Reserve<'a>(&'a Shared);
 
 impl Drop for Reserve<'_> {
     fn drop(&mut self) {
-        let mut state = self.0.memory.state.lock();
-        state.writers -= 1;
-        self.0.enforce_limit(&mut state);
+        self.0.memory.writers.fetch_sub(1, Relaxed);
+        self.0.follow_writers();
     }
 }
 
 impl Shared {
-    /// Makes room for a transaction or a checkpoint. None if queries leave enough anyway: a change of the limit also
-    /// empties the caches of DuckDB's allocator.
-    pub(crate) fn reserve_memory(&self) -> Option<Reserve<'_>> {
-        let held = Some(self.memory.query_bytes()).filter(|held| *held > 0)?;
-        let mut state = self.memory.state.lock();
-        if held + self.options.memory_bytes / 4 * 3 < state.bytes {
-            return None;
+    /// Makes room for a transaction or a checkpoint.
+    pub(crate) fn reserve_memory(&self) -> Reserve<'_> {
+        self.memory.writers.fetch_add(1, Relaxed);
+        self.follow_writers();
+        Reserve(self)
+    }
+
+    fn follow_writers(&self) {
+        if self.memory.query_bytes() > 0 {
+            self.enforce_limit(&mut self.memory.state.lock());
         }
-        state.writers += 1;
-        self.enforce_limit(&mut state);
-        Some(Reserve(self))
     }
 
     /// Tells DuckDB its limit. If queries have pinned more than that, the youngest gives way.
     fn enforce_limit(&self, state: &mut State) {
-        let reserve = if state.writers > 0 { self.options.reserve_bytes() } else { 0 };
-        if state.set(state.bytes + reserve).is_err() {
+        // Not if queries leave enough anyway: a change of the limit also empties the caches of DuckDB's allocator.
+        let held = self.memory.query_bytes();
+        let is_tight = held > 0 && held + self.options.memory_bytes / 4 * 3 >= state.bytes;
+        let has_reserve = is_tight && self.memory.writers.load(Relaxed) > 0;
+        if state.set(state.bytes + if has_reserve { self.options.reserve_bytes() } else { 0 }).is_err() {
             self.running.interrupt_youngest();
         }
     }
@@ -114,6 +119,11 @@ impl Shared {
         self.memory.query_bytes.store(held, Relaxed);
         state.bytes = next_limit(&self.options, state.bytes, usage, Machine::current());
         self.enforce_limit(&mut state);
+        // Queries can grow into the reserve too, and a checkpoint that finds no memory halts the store.
+        let most = state.bytes + self.options.reserve_bytes() / 2;
+        if usage.held > most && state.set_bytes > most && !state.evict_to(most)? {
+            self.running.interrupt_youngest();
+        }
         // Each query uses all threads, so taking turns costs no time, while spilling does.
         if held > state.bytes / 4 * 3 {
             self.running.interrupt_youngest_holding(self.options.query_memory_bytes);

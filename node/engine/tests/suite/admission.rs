@@ -140,8 +140,8 @@ async fn a_result_that_is_read_slowly_is_kept_on_the_volume_for_a_checkpoint() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_query_shows_its_progress() {
     let (_folder, store) = fresh();
-    apply_all(&store, 1, 1, vec![set_schema(&events()), insert(&events(), 1, &rows(0, 200_000))]).await;
-    let sql = "SELECT max(sha256(repeat(k::VARCHAR, 2000))) FROM events";
+    apply_all(&store, 1, 1, vec![set_schema(&events()), insert(&events(), 1, &rows(0, 5_000))]).await;
+    let sql = "SELECT sum(hash(range, n)) FROM range(1000000000000000), (SELECT sum(k) AS n FROM events)";
     let _long = store.query(QuerySpec { statement: 7, ..spec(sql, &[events()]) }).await.unwrap();
     until(|| store.queries().iter().any(|it| it.statement == 7 && it.progress.is_some_and(|done| done > 0.0))).await;
 }

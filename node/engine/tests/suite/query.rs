@@ -325,6 +325,7 @@ async fn more_queries_than_may_wait_are_refused() {
 async fn a_query_whose_reader_stops_releases_its_slot_to_others() {
     let (_folder, store) = fresh_with(|options| (options.concurrent_queries, options.express_queries) = (1, 0));
     let mut unread = store.query(spec("SELECT * FROM range(100000000)", &[])).await.unwrap();
+    unread.schema().await.unwrap();
     run(&store, spec("SELECT 2", &[])).await.unwrap();
     let error = loop {
         match unread.next().await {
@@ -340,7 +341,8 @@ async fn a_query_whose_reader_stops_releases_its_slot_to_others() {
 async fn a_result_that_fits_into_the_buffer_releases_its_slot_before_it_is_read() {
     const ROWS: usize = 150_000;
     let (_folder, store) = fresh_with(|options| (options.concurrent_queries, options.express_queries) = (1, 0));
-    let unread = store.query(spec(&format!("SELECT * FROM range({ROWS})"), &[])).await.unwrap();
+    let mut unread = store.query(spec(&format!("SELECT * FROM range({ROWS})"), &[])).await.unwrap();
+    unread.schema().await.unwrap();
     run(&store, spec("SELECT 2", &[])).await.unwrap();
     assert_eq!(read_on(unread).await, (ROWS, false));
 }
