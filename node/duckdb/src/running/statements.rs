@@ -93,10 +93,6 @@ impl RunningQueries {
         self.queries.lock().iter().filter(is_wanted).cloned().collect()
     }
 
-    pub fn statements_older_than(&self, age: Duration) -> usize {
-        self.statements(age).len()
-    }
-
     /// Whether any query has run for longer than this, on the store's file or not.
     pub fn runs_for(&self, time: Duration) -> bool {
         self.queries.lock().iter().any(|query| query.is_registered() && query.age() > time)

@@ -23,13 +23,13 @@ use crate::store::{Store, WeakStore};
 /// A query that seems to end within this time stays on the store's file.
 const SOON: Duration = Duration::from_secs(30);
 
-/// Beyond this, the store may be ending the query for its own needs, which do not pass.
-const MAX_YIELDS: u32 = 8;
+/// How often a lack of memory is put down to other queries, or to the store's own work.
+const MAX_YIELDS: u32 = 5;
 
-/// How much memory the operators of an attempt may hold.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// Which memory the operators of an attempt get.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Grant {
-    /// An equal part with the long queries that run already.
+    /// What others leave. If large queries meet, the younger gives way.
     Shared,
     /// All that there is. No other query gets a regular slot meanwhile.
     Alone,
@@ -111,13 +111,11 @@ impl Admission {
     }
 
     fn memory_bytes(&self, store: &Store) -> u64 {
-        let (options, running) = (&store.shared().options, &store.shared().running);
-        let others = running.statements_older_than(INTERVAL) as u64;
+        let options = &store.shared().options;
         let bytes = match self.grant {
             // A small store counts on these limits when it checks that a commit has room.
             Grant::Shared if !options.applies_during_checkpoints => options.query_memory_bytes,
-            Grant::Shared => options.lone_query_bytes() / (others + 1),
-            Grant::Alone => options.lone_query_bytes(),
+            Grant::Shared | Grant::Alone => options.lone_query_bytes(),
             Grant::Frugal => options.query_memory_bytes,
         };
         bytes.max(options.query_memory_bytes).min(self.spec.memory_bytes.unwrap_or(u64::MAX))
@@ -163,17 +161,16 @@ impl Admission {
         }
         let options = &store.shared().options;
         let most = options.lone_query_bytes().min(self.spec.memory_bytes.unwrap_or(u64::MAX));
-        let had_all = bytes >= most && !query.had_company() && query.ended().is_none();
-        let has_yielded = query.had_company() && query.ended().is_some();
+        let has_yielded = query.had_company() || query.ended().is_some();
         self.yields += u32::from(has_yielded);
         self.alone.take_if(|_| has_yielded);
         self.grant = match self.grant {
-            Grant::Shared if !had_all => Grant::Alone,
+            Grant::Shared if has_yielded || bytes < most => Grant::Alone,
             grant if has_yielded && self.yields <= MAX_YIELDS => grant,
             Grant::Shared | Grant::Alone if bytes > options.query_memory_bytes => Grant::Frugal,
             _ => return false,
         };
-        tracing::info!(%error, "a query runs again alone");
+        tracing::info!(%error, grant = ?self.grant, "a query runs again alone");
         true
     }
 }

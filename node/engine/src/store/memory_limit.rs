@@ -34,6 +34,8 @@ struct State {
     bytes: u64,
     /// What DuckDB was told.
     set_bytes: u64,
+    /// Whether the last measurement found too little free memory already.
+    has_trimmed: bool,
     spill_bytes: u64,
 }
 
@@ -56,7 +58,7 @@ impl State {
 impl MemoryLimit {
     pub(crate) fn new(connection: Connection, options: &StoreOptions) -> Self {
         let (bytes, spill_bytes) = (options.memory_bytes, options.assured_spill_bytes());
-        let state = State { connection, bytes, set_bytes: bytes, spill_bytes };
+        let state = State { connection, bytes, set_bytes: bytes, has_trimmed: false, spill_bytes };
         Self { state: Mutex::new(state), query_bytes: AtomicU64::new(0), writers: AtomicUsize::new(0) }
     }
 
@@ -117,7 +119,14 @@ impl Shared {
         // Less than this is not worth a reserve, and may be no query's at all.
         let held = Some(usage.operators()).filter(|held| *held > self.options.memory_bytes / 8).unwrap_or_default();
         self.memory.query_bytes.store(held, Relaxed);
-        state.bytes = next_limit(&self.options, state.bytes, usage, Machine::current());
+        let next = next_limit(&self.options, state.bytes, usage, Machine::current());
+        // What earlier queries have freed seems taken until the allocator returns it, which setting any limit makes it do.
+        if next < state.bytes && held > 0 && !std::mem::replace(&mut state.has_trimmed, true) {
+            let bytes = state.set_bytes;
+            state.evict_to(bytes - 1)?;
+        } else {
+            (state.bytes, state.has_trimmed) = (next, false);
+        }
         self.enforce_limit(&mut state);
         // Queries can grow into the reserve too, and a checkpoint that finds no memory halts the store.
         let most = state.bytes + self.options.reserve_bytes() / 2;
@@ -125,7 +134,7 @@ impl Shared {
             self.running.interrupt_youngest();
         }
         // Each query uses all threads, so taking turns costs no time, while spilling does.
-        if held > state.bytes / 4 * 3 {
+        if held > state.bytes / 2 {
             self.running.interrupt_youngest_holding(self.options.query_memory_bytes);
         }
         self.adapt_spill(&mut state, usage.spilled)
