@@ -10,6 +10,7 @@ mod buffered;
 mod changes;
 mod copy;
 mod expressions;
+pub(crate) mod host;
 mod lookup;
 pub(crate) mod pinned;
 pub(crate) mod pool;
@@ -25,6 +26,7 @@ pub(crate) mod view;
 mod views;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::thread::Thread;
 use std::time::Duration;
 
@@ -37,9 +39,9 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use self::admission::Admission;
 use self::attempt::Attempt;
+use self::host::Host;
 use self::spec::QuerySpec;
 use self::status::Listing;
-use crate::store::Store;
 
 /// The state of the partitions that a query's result is read from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -109,8 +111,8 @@ pub enum Readiness {
 
 impl QueryStream {
     /// Returns once the query has begun.
-    pub(crate) async fn start(store: &Store, spec: QuerySpec) -> Result<Self, QueryError> {
-        let mut admission = Box::new(Admission::new(store, spec));
+    pub(crate) async fn start(store: Arc<dyn Host>, spec: QuerySpec) -> Result<Self, QueryError> {
+        let mut admission = Box::new(Admission::new(&store, spec));
         let (attempt, info, queued) = admission.begin().await?;
         Ok(Self { info, queued, attempt, stage: Stage::Admitted(admission), ended: None })
     }

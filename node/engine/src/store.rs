@@ -12,6 +12,7 @@ pub(crate) mod inspect;
 pub(crate) mod layout;
 pub(crate) mod memory;
 pub(crate) mod memory_limit;
+mod memory_watch;
 pub(crate) mod merges;
 pub(crate) mod opening;
 pub(crate) mod options;
@@ -24,6 +25,7 @@ pub(crate) mod stats;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::{fs, io};
@@ -45,6 +47,7 @@ use crate::apply::{Applier, Job, sweep};
 use crate::checkpoint;
 use crate::error::{CheckpointError, StoreHalted};
 use crate::query::QueryStream;
+use crate::query::host::Host;
 use crate::query::pinned::{self, PinSpec, PinnedRead};
 use crate::query::slots::Slots;
 use crate::query::snapshot::Filter;
@@ -80,15 +83,6 @@ pub enum ApplyError {
 /// One DuckDB file that all partitions of a worker share. Cheap to clone.
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
-
-/// Does not keep the store open.
-pub(crate) struct WeakStore(std::sync::Weak<Inner>);
-
-impl WeakStore {
-    pub(crate) fn upgrade(&self) -> Option<Store> {
-        self.0.upgrade().map(Store)
-    }
-}
 
 struct Inner {
     shared: Arc<Shared>,
@@ -164,7 +158,7 @@ impl Store {
         let threads = Mutex::new(vec![
             start("apply", Box::new(apply))?,
             start("checkpoint", Box::new(checkpoint))?,
-            start("memory-watch", Box::new(move || memory_limit::watch(&watched)))?,
+            start("memory-watch", Box::new(move || memory_watch::watch(&watched)))?,
         ]);
         let sizes = size::KnownSizes::default();
         Ok(Self(Arc::new(Inner { shared, folder, jobs, queue, slots, exports, connector, sizes, threads })))
@@ -306,20 +300,17 @@ impl Store {
 
     /// Runs one SELECT over the tables that it names, and returns once it is prepared.
     pub async fn query(&self, spec: QuerySpec) -> Result<QueryStream, QueryError> {
-        QueryStream::start(self, spec).await
+        QueryStream::start(Arc::<Inner>::clone(&self.0), spec).await
     }
 
     /// The queries that run or wait.
     pub fn queries(&self) -> Vec<QueryStatus> {
-        self.slots().listed.all()
+        self.0.slots.listed.all()
     }
 
+    #[cfg(test)]
     pub(crate) fn slots(&self) -> &Slots {
         &self.0.slots
-    }
-
-    pub(crate) fn downgrade(&self) -> WeakStore {
-        WeakStore(Arc::downgrade(&self.0))
     }
 
     /// Begins a read transaction for several queries.
@@ -481,6 +472,24 @@ impl Inner {
             // contains all of its work.
             self.shared.checkpoints.stop();
         }
+    }
+}
+
+impl Host for Inner {
+    fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    fn connector(&self) -> &Connector {
+        &self.connector
+    }
+
+    fn slots(&self) -> &Slots {
+        &self.slots
+    }
+
+    fn table_bytes(self: Arc<Self>, table: TableId) -> Pin<Box<dyn Future<Output = Option<u64>> + Send>> {
+        Box::pin(async move { Some(Store(self).table_size(table).await.ok()?.bytes) })
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use anyhow::Context;
 use raftduck_duckdb::resources::query_processes;
 use raftduck_duckdb::{ProcessShares, SpillFolder, is_in_memory, spill_limit};
+use raftduck_model::Feature;
 use raftduck_model::access::Rights;
 use raftduck_objects::Locations;
 use raftduck_request::caller::AnswerMemory;
@@ -23,7 +24,7 @@ use crate::catalog::freshness::Freshness;
 use crate::catalog::rounds::VersionRounds;
 use crate::catalog::scope::Scope;
 use crate::catalog::temporary::TemporarySchemas;
-use crate::history_holds::{self, HistoryHolds};
+use crate::history_holds::HistoryHolds;
 use crate::insert_queue::InsertQueues;
 use crate::keeper::Party;
 use crate::metrics::Metrics;
@@ -106,7 +107,9 @@ impl Control {
         let stores = Arc::new(Stores::new(config.credential.clone()));
         let metrics = Arc::new(Metrics::new().context("the metrics cannot be set up")?);
         let running = Arc::new(Running::new(config.name.clone()));
-        let (view, following) = view::watch(config.stores.clone(), stores.clone(), Some(running.clone()), stop.clone());
+        let listening = running.clone();
+        let listener = Arc::new(move |store| listening.clone().listen(store));
+        let (view, following) = view::watch(config.stores.clone(), stores.clone(), Some(listener), stop.clone());
         let shared = Shared {
             router: Router::new(view.clone(), stores.clone(), metrics.clone(), config.limits.busy_wait),
             view,
@@ -135,8 +138,12 @@ impl Control {
             archive: ArchiveView::new(config.archive.clone()),
         };
         let control = Self::from(shared);
-        let renewal = history_holds::renew(control.clone());
-        tokio::spawn(async move { stop.run_until_cancelled(renewal).await });
+        let renewing = control.clone();
+        tokio::spawn(async move {
+            let renewal =
+                renewing.history_holds.renew(&renewing.router, || renewing.view().meta.has(Feature::Transactions));
+            stop.run_until_cancelled(renewal).await
+        });
         Ok((Arc::new(control), following))
     }
 

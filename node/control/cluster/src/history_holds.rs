@@ -5,11 +5,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftduck_model::{Feature, TableId};
+use raftduck_model::TableId;
 use raftduck_txn::{Call, Hold};
 use tokio::time::{Instant, sleep};
 
-use crate::control::Control;
+use crate::route::Router;
 
 /// The pause between renewals. No store hears of a statement that is shorter.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -63,21 +63,21 @@ impl HistoryHolds {
         });
         ages.into_iter().filter(|(_, age)| *age >= INTERVAL).map(|(table, age)| Hold { table, age }).collect()
     }
-}
 
-/// Tells the partitions' leaders of the gateway's holds, for as long as it has any, and once more afterwards.
-pub(crate) async fn renew(control: Control) {
-    let (holder, mut had_holds) = (rand::random::<u64>(), false);
-    loop {
-        sleep(INTERVAL).await;
-        let holds = control.history_holds.due(Instant::now());
-        let has_holds = !holds.is_empty();
-        if (has_holds || had_holds) && control.view().meta.has(Feature::Transactions) {
-            // The next round makes up for a failure. Stores of an earlier release refuse the call.
-            let call = Call::Hold { holder, holds };
-            let _ = control.router.call_all_ledgers(call, Some, Instant::now() + CALL_TIME).await;
+    /// Tells the partitions' leaders of the gateway's holds, for as long as it has any, and once more afterwards.
+    pub(crate) async fn renew(&self, router: &Router, has_ledgers: impl Fn() -> bool) {
+        let (holder, mut had_holds) = (rand::random::<u64>(), false);
+        loop {
+            sleep(INTERVAL).await;
+            let holds = self.due(Instant::now());
+            let has_holds = !holds.is_empty();
+            if (has_holds || had_holds) && has_ledgers() {
+                // The next round makes up for a failure. Stores of an earlier release refuse the call.
+                let call = Call::Hold { holder, holds };
+                let _ = router.call_all_ledgers(call, Some, Instant::now() + CALL_TIME).await;
+            }
+            had_holds = has_holds;
         }
-        had_holds = has_holds;
     }
 }
 

@@ -4,6 +4,7 @@
 //! a `transaction`, and `wait` is how these wait for each other. `catalog`, `keys` and `lease` read and change what
 //! their names say.
 
+pub mod activity;
 pub mod archive_status;
 pub mod audit;
 pub mod catalog;

@@ -1,7 +1,6 @@
 //! What runs on this gateway: its sessions, their statements, and the totals of those that have ended.
 //!
-//! Nothing is sent until somebody asks. A [`Survey`] then gathers it from all gateways, and [`signal`] ends a session or
-//! its statement on any of them.
+//! Nothing is sent until somebody asks: see [`crate::activity`].
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,35 +10,28 @@ use parking_lot::Mutex;
 use raftduck_request::caller::Caller;
 
 mod cancel_keys;
-mod gateways;
-mod locks;
-mod report;
+mod listen;
+pub(crate) mod report;
 mod session;
-mod signal;
 mod statement;
-mod survey;
 #[cfg(test)]
 mod tests;
-mod totals;
+pub(crate) mod totals;
 
 pub use cancel_keys::CancelKey;
 use cancel_keys::CancelKeys;
-pub(crate) use gateways::answer_questions;
-pub use locks::LockInfo;
 pub(crate) use report::{LockWait, Wanted};
 pub use report::{Selection, SessionInfo, Signal};
 pub use session::{ListedSession, SessionStatus};
-pub use signal::signal;
 pub use statement::{Listing, RunningQuery, RunningStatement};
-pub use survey::Survey;
 pub(crate) use totals::Run;
+pub use totals::Total;
 use totals::Totals;
-pub use totals::{Total, totals};
 
 pub struct Running {
     /// Tells this process from all other gateways, which may have the same name.
-    id: u64,
-    name: String,
+    pub(crate) id: u64,
+    pub(crate) name: String,
     /// By pid. There are never more than requests and connections may be open.
     sessions: Mutex<HashMap<i32, Weak<ListedSession>>>,
     /// The number of [`RunningQuery`]s.

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::join_all;
+use raftduck_cluster::activity::{self, Survey};
 use raftduck_cluster::control::Control;
-use raftduck_cluster::running::{self, CancelKey, Selection, SessionStatus, Signal, Survey};
+use raftduck_cluster::running::{CancelKey, Selection, SessionStatus, Signal};
 use raftduck_query::{Options, Params, Statement, StatementOutcome, StatementRequest};
 use raftduck_request::answer::Answer;
 use raftduck_request::caller::{Caller, Role};
@@ -106,7 +107,7 @@ impl Session {
     async fn signal(&self, pid: i32, signal: Signal) -> Result<bool, Problem> {
         self.confirm_rights().await?;
         self.require(Role::Read)?;
-        running::signal(&self.gateway().control, &self.bearer(), pid, signal).await
+        activity::signal(&self.gateway().control, &self.bearer(), pid, signal).await
     }
 
     /// The statements that run on all gateways.

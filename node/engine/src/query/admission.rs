@@ -3,7 +3,7 @@
 //! Until its reader has a row, a query can begin anew. It does so if it is too long for an express lane, if it lacks
 //! memory, and if it has read the store's file for so long that checkpoints suffer.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use raftduck_duckdb::lanes::{Slot, Ticket};
@@ -13,12 +13,13 @@ use raftduck_model::limits;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout_at};
 
-use super::attempt::{Attempt, Source};
+use super::attempt::Attempt;
+use super::begin::Source;
+use super::host::Host;
 use super::spec::QuerySpec;
 use super::status::{Listing, QueryWait};
 use super::{Message, ResultInfo, copy};
 use crate::store::memory_limit::INTERVAL;
-use crate::store::{Store, WeakStore};
 
 /// A query that seems to end within this time stays on the store's file.
 const SOON: Duration = Duration::from_secs(30);
@@ -39,7 +40,7 @@ enum Grant {
 
 /// The state of a query across its attempts.
 pub(super) struct Admission {
-    store: WeakStore,
+    store: Weak<dyn Host>,
     spec: QuerySpec,
     arrived: Instant,
     deadline: Instant,
@@ -56,10 +57,10 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    pub(super) fn new(store: &Store, spec: QuerySpec) -> Self {
+    pub(super) fn new(store: &Arc<dyn Host>, spec: QuerySpec) -> Self {
         let arrived = Instant::now();
         Self {
-            store: store.downgrade(),
+            store: Arc::downgrade(store),
             arrived,
             deadline: arrived + spec.timeout.min(limits::STATEMENT_TIME),
             // Queries of unknown callers count as those of a single one, so that they leave a slot to others too.
@@ -75,7 +76,7 @@ impl Admission {
         }
     }
 
-    fn store(&self) -> Result<Store, QueryError> {
+    fn store(&self) -> Result<Arc<dyn Host>, QueryError> {
         self.store.upgrade().ok_or(QueryError::Closing)
     }
 
@@ -93,15 +94,15 @@ impl Admission {
             self.slot = Some(slot.clone());
             if self.grant != Grant::Shared && self.alone.is_none() {
                 self.listing.waits(QueryWait::Memory);
-                let alone = timeout_at(self.deadline.into(), wait_for_memory(&store, self.arrived)).await;
+                let alone = timeout_at(self.deadline.into(), wait_for_memory(&*store, self.arrived)).await;
                 self.alone = Some(alone.map_err(|_| QueryError::Memory("other queries kept it".into()))?);
             }
-            let (queued, memory_bytes) = (self.arrived.elapsed(), self.memory_bytes(&store));
+            let (queued, memory_bytes) = (self.arrived.elapsed(), self.memory_bytes(&*store));
             let spec = QuerySpec { memory_bytes: Some(memory_bytes), ..self.spec.clone() };
             let registered = store.shared().running.register_statement(spec.caller, self.arrived, self.deadline);
             self.listing.runs(&registered.0);
             self.last = Some((Arc::clone(&registered.0), memory_bytes));
-            match Attempt::begin(&store, spec, self.source, registered, slot).await {
+            match Attempt::begin(&*store, spec, self.source, registered, slot).await {
                 Ok((attempt, info)) => return Ok((attempt, info, queued)),
                 // Only a copy takes so long to begin that others may need its memory meanwhile.
                 Err(error) if self.source == Source::Copy && self.recovers_from(&error) => {}
@@ -110,7 +111,7 @@ impl Admission {
         }
     }
 
-    fn memory_bytes(&self, store: &Store) -> u64 {
+    fn memory_bytes(&self, store: &dyn Host) -> u64 {
         let options = &store.shared().options;
         let bytes = match self.grant {
             // A small store counts on these limits when it checks that a commit has room.
@@ -177,7 +178,7 @@ impl Admission {
 
 /// Waits until other queries hold little memory, and keeps new ones from taking it. Those that arrived later give way if
 /// they can run again, and the others are waited for. So the oldest query always gets its turn.
-async fn wait_for_memory(store: &Store, arrived: Instant) -> (OwnedMutexGuard<()>, QueuePause) {
+async fn wait_for_memory(store: &dyn Host, arrived: Instant) -> (OwnedMutexGuard<()>, QueuePause) {
     let (shared, slots) = (store.shared(), store.slots());
     // The last measurement may include the failed attempt.
     sleep(2 * INTERVAL).await;
@@ -200,7 +201,7 @@ async fn wait_for_memory(store: &Store, arrived: Instant) -> (OwnedMutexGuard<()
 }
 
 /// Returns once the store has asked the query to leave its file, and starting again on a copy is worth it.
-async fn should_copy(store: &WeakStore, spec: &QuerySpec, query: &Query) {
+async fn should_copy(store: &Weak<dyn Host>, spec: &QuerySpec, query: &Query) {
     query.asked_to_leave().await;
     // DuckDB's estimate can stay just below its end for any time, so it is trusted only once.
     if query.progress().is_some_and(|done| query.age().as_secs_f64() * (1.0 - done) < SOON.as_secs_f64() * done) {

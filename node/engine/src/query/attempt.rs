@@ -15,23 +15,15 @@ use raftduck_duckdb::sql::check_one_select;
 use raftduck_duckdb::{Operator, Profile, QueryError, arrow_result, profile, scanned, transaction};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::begin::{self, StartedQuery};
+use super::begin::{self, Source, StartedQuery};
 use super::copy::InputCopy;
+use super::host::Host;
 use super::sender::ResultSender;
 use super::session::IdleSessions;
 use super::spec::QuerySpec;
 use super::spool::Spool;
 use super::{LateSchema, Message, ResultInfo, Summary, end_error, expressions, unexpected_end};
-use crate::store::Store;
 use crate::store::shared::Shared;
-
-/// Where an attempt reads its rows.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Source {
-    File,
-    /// See [`InputCopy`].
-    Copy,
-}
 
 /// The reader's side of an attempt. Dropping it ends the attempt.
 pub(super) struct Attempt {
@@ -50,7 +42,7 @@ pub(super) struct Attempt {
 impl Attempt {
     /// Returns once the statement is prepared.
     pub(super) async fn begin(
-        store: &Store,
+        store: &dyn Host,
         spec: QuerySpec,
         source: Source,
         registered: RegisteredQuery,

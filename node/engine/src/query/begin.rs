@@ -12,12 +12,19 @@ use raftduck_duckdb::{Fault, Operator, QueryError, transaction};
 use raftduck_model::PartitionId;
 
 use crate::ResultInfo;
-use crate::query::attempt::Source;
 use crate::query::lookup::{self, IndexScans};
 use crate::query::session::{IdleSessions, IndexedRows, QuerySession};
 use crate::query::spec::QuerySpec;
 use crate::query::views::Views;
 use crate::store::shared::Shared;
+
+/// Where an attempt reads its rows.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Source {
+    File,
+    /// See [`super::copy`].
+    Copy,
+}
 
 /// A query whose transaction has begun, and the state that the transaction sees.
 pub(crate) struct StartedQuery {

@@ -4,7 +4,7 @@
 //! later writes in memory. A copy is a DuckDB file in the spill folder, with only the columns that the query names.
 
 use std::collections::BTreeSet;
-use std::pin::Pin;
+use std::sync::{Arc, Weak};
 
 use duckdb::Connection;
 use raftduck_duckdb::arrow_scan::ArrowScan;
@@ -16,10 +16,10 @@ use raftduck_model::Table;
 use raftduck_model::ident::literal;
 use tempfile::TempDir;
 
+use super::host::Host;
 use super::session::QuerySession;
 use super::spec::QuerySpec;
 use super::view;
-use crate::store::WeakStore;
 use crate::store::shared::Shared;
 
 /// Dropping it deletes the copy.
@@ -84,17 +84,14 @@ fn columns(table: &Table, spec: &QuerySpec, named: Option<&BTreeSet<String>>) ->
 
 /// Whether the query's tables can be copied: the volume has room for twice their size, and their rows are not so long
 /// that DuckDB needs padding between them.
-pub(super) fn fits<'a>(store: &'a WeakStore, spec: &'a QuerySpec) -> Pin<Box<dyn Future<Output = bool> + Send + 'a>> {
-    // Sizes come from queries, whose futures contain this one.
-    Box::pin(async move {
-        let Some(store) = store.upgrade() else { return false };
-        let mut bytes = 0;
-        for table in &spec.tables {
-            match store.table_size(table.id).await {
-                Ok(size) if !store.shared().schemas.pads.are_in(table.id) => bytes += size.bytes,
-                _ => return false,
-            }
+pub(super) async fn fits(store: &Weak<dyn Host>, spec: &QuerySpec) -> bool {
+    let Some(store) = store.upgrade() else { return false };
+    let mut total = 0;
+    for table in &spec.tables {
+        match Arc::clone(&store).table_bytes(table.id).await {
+            Some(bytes) if !store.shared().schemas.pads.are_in(table.id) => total += bytes,
+            _ => return false,
         }
-        2 * bytes < store.shared().checkpoints.spare_bytes()
-    })
+    }
+    2 * total < store.shared().checkpoints.spare_bytes()
 }

@@ -7,15 +7,13 @@ use tempfile::TempDir;
 
 use raftduck_rows::{arrow_schema, batch};
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use duckdb::Connection;
 use raftduck_duckdb::running::RunningQueries;
 use tokio::sync::Semaphore;
 
-use super::attempt::Source;
-use super::begin::StartedQuery;
+use super::begin::{Source, StartedQuery};
 use super::sender::{MAX_WAITING_BATCHES, MIN_WAITING_BATCHES, ResultSender};
 use super::*;
 use crate::apply::entry::{ApplyBatch, EngineEntry};

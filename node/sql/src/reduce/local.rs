@@ -26,6 +26,7 @@ use raftduck_model::ColumnType;
 
 use super::scope::{Column, Resolved, Scope, column_in};
 use super::shuffle_key::ShuffleKey;
+pub(super) use super::shuffle_key::kind;
 use super::source::conditions;
 use super::states::has_large_state;
 use super::table_refs::{TableRefs, table_names_in};
@@ -120,13 +121,6 @@ pub(super) fn type_of_answer(table_refs: &TableRefs<'_>, query: &Query, is_alone
     let answer = checker.answer(query).ok()?;
     let [Column { id, .. }] = answer.columns.as_slice() else { return None };
     checker.types.get(id).cloned()
-}
-
-/// Maps types whose equal values are hashed to the same partition to a single type. None for a type that cannot be a
-/// partition key.
-pub(super) fn kind(column: &ColumnType) -> Option<ColumnType> {
-    let kind = if column.is_integer() { &ColumnType::BigInt } else { column };
-    kind.is_key().then(|| kind.clone())
 }
 
 fn plain_select(query: &Query) -> Result<&Select, &'static str> {

@@ -2,12 +2,18 @@
 
 use raftduck_model::ColumnType;
 
-use super::local::kind;
 use crate::ast::{Expr, Op};
 use crate::node::{cast, function, operator};
 
 /// A DECIMAL with up to this many digits rounds to a BIGINT.
 const BIGINT_DIGITS: u8 = 18;
+
+/// Maps types whose equal values are hashed to the same partition to a single type. None for a type that cannot be a
+/// partition key.
+pub(super) fn kind(column: &ColumnType) -> Option<ColumnType> {
+    let kind = if column.is_integer() { &ColumnType::BigInt } else { column };
+    kind.is_key().then(|| kind.clone())
+}
 
 /// What selects the store that gets a row of a table.
 #[derive(Clone)]

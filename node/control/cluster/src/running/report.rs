@@ -1,24 +1,35 @@
 //! What gateways ask each other, and their answers. Both are JSON, which a gateway of another release may read.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
-use raftduck_model::TableId;
 use raftduck_model::ledger::TxnId;
+use raftduck_model::{StoreId, TableId};
 use raftduck_request::caller::{Bearer, Caller};
 use raftduck_wire::http::QueryInfo;
 use serde::{Deserialize, Serialize};
 
 use super::Running;
-use super::gateways::Route;
+
+/// How long a store or a gateway may take to answer.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The way to a gateway.
+#[derive(Clone, Copy)]
+pub(crate) enum Route {
+    Here,
+    Through { store: StoreId, gateway: u64 },
+}
 
 // The states of a session, by PostgreSQL's names.
-pub(super) const ACTIVE: &str = "active";
-pub(super) const IDLE: &str = "idle";
-pub(super) const IN_TRANSACTION: &str = "idle in transaction";
-pub(super) const IN_FAILED_TRANSACTION: &str = "idle in transaction (aborted)";
+pub(crate) const ACTIVE: &str = "active";
+pub(crate) const IDLE: &str = "idle";
+pub(crate) const IN_TRANSACTION: &str = "idle in transaction";
+pub(crate) const IN_FAILED_TRANSACTION: &str = "idle in transaction (aborted)";
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Question {
+pub(crate) enum Question {
     /// The answer is a [`Report`].
     Sessions(Selection),
     /// The answer is a list of [`super::Total`]s.
@@ -48,7 +59,7 @@ pub enum Signal {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Report {
+pub(crate) struct Report {
     pub sessions: Vec<SessionInfo>,
     /// The transactions of all sessions, also of those that were not asked for, with their pids.
     pub owners: Vec<(TxnId, i32)>,
@@ -58,32 +69,32 @@ pub(super) struct Report {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SessionInfo {
-    pub(super) pid: i32,
-    pub(super) gateway: String,
-    pub(super) protocol: Option<String>,
-    pub(super) user_name: Option<String>,
-    pub(super) client_address: Option<String>,
-    pub(super) client_port: Option<u16>,
-    pub(super) application: Option<String>,
-    pub(super) state: Option<String>,
-    pub(super) began_at: Option<String>,
-    pub(super) transaction_began_at: Option<String>,
-    pub(super) state_changed_at: Option<String>,
-    pub(super) statement_began_at: Option<String>,
-    pub(super) query_id: Option<String>,
-    pub(super) sql: Option<String>,
-    pub(super) wait: Option<String>,
-    pub(super) blocked_by: Vec<i32>,
+    pub(crate) pid: i32,
+    pub(crate) gateway: String,
+    pub(crate) protocol: Option<String>,
+    pub(crate) user_name: Option<String>,
+    pub(crate) client_address: Option<String>,
+    pub(crate) client_port: Option<u16>,
+    pub(crate) application: Option<String>,
+    pub(crate) state: Option<String>,
+    pub(crate) began_at: Option<String>,
+    pub(crate) transaction_began_at: Option<String>,
+    pub(crate) state_changed_at: Option<String>,
+    pub(crate) statement_began_at: Option<String>,
+    pub(crate) query_id: Option<String>,
+    pub(crate) sql: Option<String>,
+    pub(crate) wait: Option<String>,
+    pub(crate) blocked_by: Vec<i32>,
     // The others are no columns.
-    pub(super) caller: Option<u64>,
+    pub(crate) caller: Option<u64>,
     /// Those that are open.
-    pub(super) transactions: Vec<TxnId>,
-    pub(super) waits: Vec<LockWait>,
+    pub(crate) transactions: Vec<TxnId>,
+    pub(crate) waits: Vec<LockWait>,
     /// The oldest first, each with the number that the stores know it by.
-    pub(super) queries: Vec<(u64, QueryInfo)>,
+    pub(crate) queries: Vec<(u64, QueryInfo)>,
     /// None for a transaction that no gateway has reported.
     #[serde(skip)]
-    pub(super) route: Option<Route>,
+    pub(crate) route: Option<Route>,
 }
 
 /// A wait for another transaction.
@@ -115,7 +126,7 @@ impl LockWait {
 }
 
 /// With all digits, so that these texts are in the order of their times.
-pub(super) fn moment(time: Timestamp) -> String {
+pub(crate) fn moment(time: Timestamp) -> String {
     format!("{time:.6}")
 }
 
@@ -127,7 +138,7 @@ impl Selection {
         if is_for_others || bearer.sees_only().is_some() { Self::Caller(bearer.caller.number()) } else { Self::All }
     }
 
-    pub(super) fn includes(self, caller: Option<u64>, pid: Option<i32>) -> bool {
+    pub(crate) fn includes(self, caller: Option<u64>, pid: Option<i32>) -> bool {
         match self {
             Self::All => true,
             Self::Caller(wanted) => wanted == caller,
@@ -137,7 +148,7 @@ impl Selection {
 }
 
 impl Running {
-    pub(super) fn answer(&self, question: Question) -> serde_json::Result<Vec<u8>> {
+    pub(crate) fn answer(&self, question: Question) -> serde_json::Result<Vec<u8>> {
         match question {
             Question::Sessions(selection) => serde_json::to_vec(&self.report(selection)),
             Question::Totals(selection) => serde_json::to_vec(&self.totals.list(selection)),
@@ -153,7 +164,7 @@ impl Running {
         }
     }
 
-    pub(super) fn report(&self, selection: Selection) -> Report {
+    pub(crate) fn report(&self, selection: Selection) -> Report {
         let mut report = Report::default();
         for session in self.sessions() {
             report.owners.extend(session.transactions().into_iter().map(|txn| (txn, session.pid)));

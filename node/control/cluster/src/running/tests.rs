@@ -8,6 +8,7 @@ use raftduck_wire::proto::store::{QueryActivity, query_activity};
 use tokio::sync::watch;
 
 use super::*;
+use crate::activity::{Survey, signal};
 use crate::keeper::{Party, State};
 use crate::testkit;
 use crate::view::ClusterView;

@@ -3,15 +3,12 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use futures::future::BoxFuture;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use raftduck_model::hash::body_digest;
 use serde::{Deserialize, Serialize};
 
-use super::gateways::Gateways;
-use super::report::{Question, Selection, moment};
-use crate::control::Control;
+use super::report::{Selection, moment};
 
 /// With more, the tenth that has taken the least time is forgotten.
 const MOST_SHAPES: usize = 2_000;
@@ -115,23 +112,15 @@ impl Totals {
         totals.insert((caller, shape_id), (total, now));
     }
 
-    pub(super) fn list(&self, selection: Selection) -> Vec<Total> {
+    pub(crate) fn list(&self, selection: Selection) -> Vec<Total> {
         let selected: Vec<_> =
             self.0.lock().values().filter(|(total, _)| selection.includes(total.caller, None)).cloned().collect();
         selected.into_iter().map(|(total, last)| Total { last_at: moment(last), ..total }).collect()
     }
 }
 
-/// The totals of all gateways, and what tells the user of those that are missing.
-pub fn totals(control: &Control, selection: Selection) -> BoxFuture<'_, (Vec<Total>, Vec<String>)> {
-    Box::pin(async move {
-        let mut gateways = Gateways::find(control).await;
-        let answers = gateways.ask::<Vec<Total>>(control, Question::Totals(selection)).await;
-        (merged(answers.into_iter().flat_map(|(_, totals)| totals)), gateways.gaps)
-    })
-}
-
-fn merged(totals: impl Iterator<Item = Total>) -> Vec<Total> {
+/// Adds up those of several gateways.
+pub(crate) fn merged(totals: impl Iterator<Item = Total>) -> Vec<Total> {
     let mut merged = HashMap::<Key, Total>::new();
     for total in totals {
         match merged.entry((total.caller, total.shape_id)) {

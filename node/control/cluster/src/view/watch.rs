@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backon::{BackoffBuilder, ExponentialBuilder};
+use futures::future::BoxFuture;
 use raftduck_model::meta::Meta;
 use raftduck_model::{LogThrottle, StoreId};
-use raftduck_request::caller::Caller;
-use raftduck_wire::proto::store::{HearCancelsRequest, WatchRequest, WatchUpdate};
+use raftduck_wire::proto::store::{WatchRequest, WatchUpdate};
 use raftduck_wire::rpc;
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
@@ -18,7 +18,6 @@ use tonic::{Code, Status};
 use tracing::{debug, warn};
 
 use super::{ClusterView, Merge, StateLost, Stores, rollback};
-use crate::running::{Running, answer_questions};
 
 /// Reports that wait to be merged. When this buffer is full, the stores' streams are not read.
 const WAITING_UPDATES: usize = 64;
@@ -37,21 +36,23 @@ enum Event {
     StateLost { from: Arc<Meta> },
 }
 
+/// Runs for each store while it is connected.
+pub(crate) type Listener = Arc<dyn Fn(rpc::Store) -> BoxFuture<'static, ()> + Send + Sync>;
+
 /// The task that updates the view. It ends with an error if the cluster returns to an older state.
 pub type ViewTask = tokio::task::JoinHandle<Result<(), StateLost>>;
 
-/// Follows the cluster to which the addresses in `seeds` (`host:port`) belong, until `stop`. With `running`, the stores
-/// know this process as a gateway, and pass questions and cancellations on to it.
+/// Follows the cluster to which the addresses in `seeds` (`host:port`) belong, until `stop`.
 pub(crate) fn watch(
     seeds: Vec<String>,
     stores: Arc<Stores>,
-    running: Option<Arc<Running>>,
+    listener: Option<Listener>,
     stop: CancellationToken,
 ) -> (watch::Receiver<Arc<ClusterView>>, ViewTask) {
     let (publish, view) = watch::channel(Arc::default());
     let task = tokio::spawn(async move {
         // The streams are aborted together with this future.
-        stop.run_until_cancelled(merge(seeds, stores, running, publish)).await.unwrap_or(Ok(()))
+        stop.run_until_cancelled(merge(seeds, stores, listener, publish)).await.unwrap_or(Ok(()))
     });
     (view, task)
 }
@@ -59,7 +60,7 @@ pub(crate) fn watch(
 async fn merge(
     seeds: Vec<String>,
     stores: Arc<Stores>,
-    running: Option<Arc<Running>>,
+    listener: Option<Listener>,
     publish: watch::Sender<Arc<ClusterView>>,
 ) -> Result<(), StateLost> {
     let (events, mut queue) = mpsc::channel(WAITING_UPDATES);
@@ -70,7 +71,7 @@ async fn merge(
     // The state that the cluster may have lost, and the task that checks it.
     let mut doubt: Option<(Arc<Meta>, AbortOnDropHandle<()>)> = None;
     let begin = |address: &str, pause: Duration| {
-        let stream = follow(address.to_owned(), stores.clone(), running.clone(), events.clone());
+        let stream = follow(address.to_owned(), stores.clone(), listener.clone(), events.clone());
         AbortOnDropHandle::new(tokio::spawn(async move {
             sleep(pause).await;
             stream.await;
@@ -170,7 +171,7 @@ fn take_disconnected(
 }
 
 /// Reads one address's stream, and reconnects when it ends. Returns when the receiver is dropped.
-async fn follow(address: String, stores: Arc<Stores>, running: Option<Arc<Running>>, events: mpsc::Sender<Event>) {
+async fn follow(address: String, stores: Arc<Stores>, listener: Option<Listener>, events: mpsc::Sender<Event>) {
     let waits = ExponentialBuilder::new()
         .with_min_delay(Duration::from_millis(50))
         .with_max_delay(LONGEST_WAIT)
@@ -184,11 +185,8 @@ async fn follow(address: String, stores: Arc<Stores>, running: Option<Arc<Runnin
             match client.watch(WatchRequest { indexes: true }).await {
                 Ok(stream) => {
                     told = LoggedWarnings::default();
-                    let _listeners = running.clone().map(|running| {
-                        let questions = tokio::spawn(answer_questions(client.clone(), running.clone()));
-                        let cancels = tokio::spawn(hear_cancels(client, running));
-                        (AbortOnDropHandle::new(questions), AbortOnDropHandle::new(cancels))
-                    });
+                    let _listening =
+                        listener.as_ref().map(|listen| AbortOnDropHandle::new(tokio::spawn(listen(client))));
                     let mut stream = stream.into_inner();
                     while let Ok(Some(update)) = stream.message().await {
                         wait = waits.build();
@@ -236,17 +234,6 @@ impl LoggedWarnings {
         let reason = rpc::reason(error);
         let notice = self.0.entry((address.to_owned(), reason.clone())).or_default();
         notice.is_due(warning_text, Instant::now()).then_some((warning_text, reason))
-    }
-}
-
-/// Cancels queries on this gateway that another gateway was asked to cancel. Stores of earlier releases do not forward
-/// such requests.
-async fn hear_cancels(mut store: rpc::Store, running: Arc<Running>) {
-    let Ok(cancels) = store.hear_cancels(HearCancelsRequest { takes_questions: true }).await else { return };
-    let mut cancels = cancels.into_inner();
-    while let Ok(Some(query)) = cancels.message().await {
-        running.cancel_keys.receive(&query);
-        running.cancel(&query.id, query.caller.map(Caller::Token));
     }
 }
 

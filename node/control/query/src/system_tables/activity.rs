@@ -1,6 +1,7 @@
 //! The rows of the system tables that show what all gateways do.
 
-use raftduck_cluster::running::{self, Selection, Survey};
+use raftduck_cluster::activity::{self, Survey};
+use raftduck_cluster::running::Selection;
 use serde_json::{Map, Value};
 
 use super::definitions::ActivityListing;
@@ -27,7 +28,7 @@ pub(super) async fn rows(work: Execution<'_>, listing: ActivityListing) -> Vec<M
             (locks.into_iter().map(of).collect(), survey.gaps)
         }
         ActivityListing::Statements => {
-            let (totals, gaps) = running::totals(control, selection).await;
+            let (totals, gaps) = activity::totals(control, selection).await;
             (totals.into_iter().map(of).collect(), gaps)
         }
     };

@@ -9,10 +9,9 @@ use raftduck_model::{Feature, TableId};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::gateways::PATIENCE;
-use super::report::{SessionInfo, Wanted};
 use super::survey::Survey;
 use crate::control::Control;
+use crate::running::report::{PATIENCE, SessionInfo, Wanted};
 
 const TO_WRITE: &str = "RowExclusiveLock";
 /// No lock keeps readers out.

@@ -12,9 +12,9 @@ use raftduck_wire::http::QueryInfo;
 use raftduck_wire::proto::store::{QueryActivity, query_activity};
 use tokio::time::Instant;
 
-use super::gateways::{Gateways, PATIENCE};
-use super::report::{IN_TRANSACTION, Question, Report, Selection, SessionInfo, Wanted, moment};
+use super::gateways::Gateways;
 use crate::control::Control;
+use crate::running::report::{IN_TRANSACTION, PATIENCE, Question, Report, Selection, SessionInfo, Wanted, moment};
 use crate::transaction::{self, OpenTransaction};
 
 /// The sessions of all gateways.
@@ -24,7 +24,7 @@ pub struct Survey {
     /// Tells the user what is missing.
     pub gaps: Vec<String>,
     /// The pids of the sessions that transactions belong to.
-    pub(super) owners: HashMap<TxnId, i32>,
+    pub(crate) owners: HashMap<TxnId, i32>,
 }
 
 impl Survey {
@@ -83,7 +83,7 @@ impl Survey {
     }
 
     /// That of its session. Without one, it is made of the random bits of the id, so that all gateways agree on it.
-    pub(super) fn pid_of(&self, txn: TxnId) -> i32 {
+    pub(crate) fn pid_of(&self, txn: TxnId) -> i32 {
         self.owners.get(&txn).copied().unwrap_or((txn.number as u32 >> 1).max(1).cast_signed())
     }
 
@@ -105,7 +105,7 @@ impl Survey {
     }
 
     /// Completes the sessions and their statements with whom they wait for, and with their parts on the stores.
-    pub(super) fn add_waits(&mut self, on_stores: &[QueryActivity]) {
+    pub(crate) fn add_waits(&mut self, on_stores: &[QueryActivity]) {
         let mut parts = HashMap::<u64, Vec<&QueryActivity>>::new();
         on_stores.iter().for_each(|part| parts.entry(part.statement).or_default().push(part));
         let mut sessions = std::mem::take(&mut self.sessions);

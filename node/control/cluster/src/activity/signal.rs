@@ -7,9 +7,9 @@ use futures::future::BoxFuture;
 use raftduck_request::caller::Bearer;
 use raftduck_request::problem::{Code, Problem};
 
-use super::report::{Question, Selection, Signal};
 use super::survey::Survey;
 use crate::control::Control;
+use crate::running::report::{Question, Selection, Signal};
 use crate::transaction;
 
 /// Returns whether there is such a session.

@@ -4,30 +4,15 @@
 //! then asks each of these once, through one of its stores.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use raftduck_model::StoreId;
-use raftduck_wire::proto::store::{ActivityRequest, GatewayAnswer, GatewayName, GatewayQuestion, QueryActivity};
-use raftduck_wire::rpc;
+use raftduck_wire::proto::store::{ActivityRequest, GatewayName, GatewayQuestion, QueryActivity};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use super::Running;
-use super::report::Question;
 use crate::control::Control;
-
-/// How long a store or a gateway may take to answer.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
-
-/// The way to a gateway.
-#[derive(Clone, Copy)]
-pub(super) enum Route {
-    Here,
-    Through { store: StoreId, gateway: u64 },
-}
+use crate::running::report::{PATIENCE, Question, Route};
 
 /// What the stores have said.
 pub(super) struct Gateways {
@@ -88,18 +73,5 @@ impl Route {
             }
         };
         serde_json::from_slice(&answer).ok()
-    }
-}
-
-/// Answers the questions that come through a store. Stores of earlier releases have none.
-pub(crate) async fn answer_questions(mut store: rpc::Store, running: Arc<Running>) {
-    let own = GatewayName { id: running.id, name: running.name.clone() };
-    let Ok(questions) = store.hear_questions(own).await else { return };
-    let mut questions = questions.into_inner();
-    while let Ok(Some(GatewayQuestion { number, body, .. })) = questions.message().await {
-        // A question of a later release gets an empty answer, which its sender takes for none.
-        let body = serde_json::from_slice(&body).and_then(|question| running.answer(question)).unwrap_or_default();
-        // If this fails, the sender tells its user.
-        let _ = timeout(PATIENCE, store.answer_question(GatewayAnswer { number, body: body.into() })).await;
     }
 }
