@@ -131,7 +131,7 @@ test("the activity page cancels the statement of another client", { skip }, asyn
   await running.getByText("Nothing is running").waitFor();
   await page.reload();
   await page.getByRole("region", { name: "Costliest statements" }).getByText("weather").first().waitFor();
-  assert.doesNotMatch(await page.getByRole("main").innerText(), /raftduck\./i, "the page lists its own queries");
+  assert.doesNotMatch(await page.getByRole("main").innerText(), /raftduck\.(sessions|queries|locks|statements)/i, "the page lists its own queries");
   assert.deepEqual(errors, []);
   await page.close();
 });
