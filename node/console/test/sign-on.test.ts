@@ -84,7 +84,7 @@ void test("the provider signs a user in, whose group decides what they see", { s
   await atProvider(page, "ada");
   await page.locator(".top").getByText("ada@example.com").waitFor();
   await page.locator(".schema", { hasText: "sales" }).getByText("orders").waitFor();
-  assert.deepEqual(await pages(page), ["Query"]);
+  assert.deepEqual(await pages(page), ["Query", "Activity"]);
   assert.equal(await page.locator("input[type=file]").count(), 0);
   await runStatement(page, "SELECT current_user || (n + 1) AS who FROM sales.orders");
   await page.getByRole("gridcell", { name: "ada@example.com42" }).waitFor();
@@ -138,7 +138,7 @@ void test("without the provider, an admin makes a user and a backup, and an audi
   await page.getByLabel("Password").fill("it's sécret");
   await page.keyboard.press("Enter");
   await page.getByRole("link", { name: "Audit" }).click();
-  assert.deepEqual(await pages(page), ["Query", "Audit"]);
+  assert.deepEqual(await pages(page), ["Query", "Activity", "Audit"]);
   await page.getByRole("cell", { name: /CREATE USER .*cy/ }).waitFor();
   assert.doesNotMatch(await page.locator("main.cluster").innerText(), /sécret/);
   await assertAccessible(page, "audit");
