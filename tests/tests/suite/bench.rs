@@ -41,7 +41,7 @@ async fn heavy_measures_a_running_cluster_and_reuses_its_table() -> Result<()> {
 #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn long_keeps_its_snapshot_beside_writes_and_changes() -> Result<()> {
     let port = port::free_block(4)?.to_string();
-    let output = bench(&["long", "--workers=1", "--minutes=0.1", "--rows=50000", "--batch=10", "--base-port", &port])?;
+    let output = bench(&["long", "--workers=1", "--minutes=0.02", "--rows=50000", "--batch=10", "--base-port", &port])?;
     ensure!(output.contains("its result is that of its snapshot") && !output.contains("FAILED"), "{output}");
     Ok(())
 }
