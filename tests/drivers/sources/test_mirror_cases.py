@@ -18,6 +18,8 @@ PARTITIONED = """CREATE TABLE t (id int PRIMARY KEY, n int) PARTITION BY RANGE (
     CREATE TABLE t1 PARTITION OF t FOR VALUES FROM (0) TO (10);
     CREATE TABLE t2 PARTITION OF t FOR VALUES FROM (10) TO (20);
     INSERT INTO t VALUES (1, 1), (2, 2), (3, 3), (11, 11)"""
+ATTACH = """CREATE TABLE t3 (LIKE t); INSERT INTO t3 VALUES (21, 21), (22, 22);
+    ALTER TABLE t ATTACH PARTITION t3 FOR VALUES FROM (20) TO (30)"""
 HEALTHY = "CREATE TABLE healthy (id int PRIMARY KEY)"
 VIA_ROOT = "FOR TABLE t WITH (publish_via_partition_root)"
 # It changes the row 7, and no message tells of it.
@@ -169,14 +171,28 @@ def check_verify(cluster, app, status, *flags):
 
 def attach_and_write(app):
     app.start(PARTITIONED, VIA_ROOT)
-    app.change("""CREATE TABLE t3 (LIKE t); INSERT INTO t3 VALUES (21, 21), (22, 22);
-        ALTER TABLE t ATTACH PARTITION t3 FOR VALUES FROM (20) TO (30)""")
+    app.change(ATTACH)
     app.change("INSERT INTO t VALUES (23, 23); UPDATE t SET n = 0 WHERE id = 21; DELETE FROM t WHERE id = 22")
     return app.sql("FROM app.t WHERE id > 20 ORDER BY id")
 
 
 def test_a_table_is_filled_and_attached_in_one_transaction(app):
     assert attach_and_write(app) == [(21, 0), (23, 23)]
+
+
+def test_postgresql_crashes_after_a_filled_table_was_attached(app, shop):
+    app.start(PARTITIONED, VIA_ROOT)
+    with app.paused():
+        app.upstream.sql(ATTACH)
+        shop.restart()
+    app.settle()
+    assert app.sql("FROM app.t WHERE id > 20 ORDER BY id") == [(21, 21), (22, 22)]
+
+
+def test_the_drop_of_a_just_attached_table_is_rolled_back(app):
+    app.start(PARTITIONED, VIA_ROOT)
+    app.change(f"BEGIN; {ATTACH}; COMMIT; BEGIN; DROP TABLE t3; ROLLBACK")
+    assert app.sql("FROM app.t WHERE id > 20 ORDER BY id") == [(21, 21), (22, 22)]
 
 
 @pytest.mark.full

@@ -42,11 +42,12 @@ storage AS (
         'version', md5(route || (to_jsonb(l) - '{relname, relnamespace, relowner, relacl, reloptions, relpages, reltuples,
             relallvisible, relallfrozen, relfrozenxid, relminmxid, relhasindex, relhastriggers, relhasrules, relhassubclass,
             relchecks, relnatts, reltoastrelid, relrowsecurity, relforcerowsecurity, relreplident, relfilenode}'::text[])::text),
-        -- ATTACH PARTITION updates the rows of all columns but the system's, with which they were created.
+        -- ATTACH PARTITION updates the rows of all columns but the system's, with which they were created. A transaction
+        -- that sets a row's xmax overwrites its cmin, even if it rolls back.
         'was_attached', relispartition AND NOT EXISTS (
             SELECT FROM pg_attribute own, pg_attribute system
             WHERE (own.attrelid, system.attrelid, system.attnum) = (l.oid, l.oid, -1) AND own.attnum > 0
-                AND NOT own.attisdropped AND own.xmin = system.xmin AND own.cmin = system.cmin
+                AND NOT own.attisdropped AND own.xmin = system.xmin AND own.cmin = system.cmin AND system.xmax = 0
         ),
         'created_by', (SELECT xmin::text::bigint FROM pg_attribute WHERE attrelid = l.oid AND attnum = -1),
         'is_unlogged', relpersistence <> 'p' OR relkind = 'f',

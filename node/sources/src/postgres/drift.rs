@@ -30,6 +30,15 @@ pub(super) fn of_changed_partitions(table: &PublishedTable, changed: &BTreeSet<(
     })
 }
 
+/// The same for what has happened while no connection was open. The server may have crashed or failed over, and the WAL
+/// lacks the command ids by which a partition is known to have begun empty.
+pub(super) fn of_absence(old: &PublishedTable, new: &PublishedTable) -> Option<&'static str> {
+    new.leaves
+        .keys()
+        .any(|oid| !old.leaves.contains_key(oid))
+        .then_some("a partition was added while the source was away")
+}
+
 fn of_storage(old: &PublishedTable, new: &PublishedTable) -> Option<&'static str> {
     if old.leaves.keys().any(|oid| !new.leaves.contains_key(oid)) {
         return Some("a partition was removed");

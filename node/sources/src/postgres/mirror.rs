@@ -41,7 +41,7 @@ pub(super) struct Mirror {
     /// The id of the upstream's transaction that is being read.
     pub transaction: u32,
     pending_bytes: usize,
-    /// What was committed upstream before this is in the catalog as it was last read.
+    /// What was committed upstream before this is in the catalog as it was last read. 0 until this connection has read it.
     pub checked_to: Lsn,
     /// Whether the catalog has to be compared before the next commit.
     pub may_be_outdated: bool,
@@ -270,7 +270,8 @@ impl Mirror {
         unread: Range<Lsn>,
     ) -> Result<()> {
         let seen = target.applier.as_mut().map(|applier| std::mem::take(&mut applier.partitions)).unwrap_or_default();
-        let passing = drift::of_changed_partitions(&table, &seen).map(str::to_owned);
+        let unwatched = || drift::of_absence(&target.upstream, &table).filter(|_| self.checked_to == Lsn(0));
+        let passing = drift::of_changed_partitions(&table, &seen).or_else(unwatched).map(str::to_owned);
         if table == target.upstream && passing.is_none() {
             return Ok(());
         }
