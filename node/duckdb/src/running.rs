@@ -278,6 +278,11 @@ impl RunningQueries {
         self.queries.lock().iter().any(|query| query.is_reading() && query.begun.elapsed() > time)
     }
 
+    /// Whether a query that was ended may still have its transaction.
+    pub fn has_ending_reader(&self) -> bool {
+        self.queries.lock().iter().any(|query| query.is_reading() && query.ended.get().is_some())
+    }
+
     /// Has the watch thread interrupt the query, and does not wait for that.
     pub fn end(&self, query: &Query, why: EndReason) {
         query.end(why);

@@ -96,15 +96,15 @@ fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
                 if waited > checkpoint_patience || shared.is_filling() {
                     shared.running.ask_to_leave(waited.max(LONG_READ).min(checkpoint_patience));
                 }
+                let reads_long = shared.running.reads_for(LONG_READ);
                 if waited > longest_copy {
                     shared.running.end_copies_older_than(longest_copy);
+                    // Only a checkpoint lets the log shrink, and writes come first. One reader may be all that it takes.
+                    if reads_long && !shared.checkpoints.has_spare_room() && !shared.running.has_ending_reader() {
+                        shared.running.end_longest(EndReason::Closing);
+                    }
                 }
-                if waited > longest_copy && !shared.checkpoints.has_spare_room() {
-                    // Only a checkpoint lets the log shrink, and writes come first.
-                    shared.running.end_longest(EndReason::Closing);
-                }
-                held_lock = blocks_table_changes(waited, checkpoint_patience, shared.running.reads_for(LONG_READ))
-                    .then_some(structure_lock);
+                held_lock = blocks_table_changes(waited, checkpoint_patience, reads_long).then_some(structure_lock);
                 std::thread::sleep(RETRY_PAUSE);
             }
             Err(fault) => return Err(fault),

@@ -17,7 +17,7 @@ pub(super) struct Statement {
     arrived: Instant,
     /// Whether its reader has rows, so that it cannot run again.
     is_committed: AtomicBool,
-    /// Whether another query began while it ran.
+    /// Whether a sample has found another long query beside it.
     had_company: AtomicBool,
     is_asked_to_leave: AtomicBool,
     asked_to_leave: Notify,
@@ -41,6 +41,10 @@ impl Statement {
         }
     }
 
+    fn can_rerun(&self) -> bool {
+        !self.is_committed.load(Relaxed)
+    }
+
     pub(super) fn runs_on(&self, connection: &Connection) {
         self.source.get_or_init(|| connection.progress_handle());
     }
@@ -54,7 +58,7 @@ impl Query {
 
     /// Whether it is a client's query of which no row has left the store.
     pub(super) fn can_rerun(&self) -> bool {
-        self.statement.as_ref().is_some_and(|statement| !statement.is_committed.load(Relaxed))
+        self.statement.as_ref().is_some_and(Statement::can_rerun)
     }
 
     /// Whether another long query has run beside it.
@@ -98,6 +102,11 @@ impl RunningQueries {
         self.queries.lock().iter().any(|query| query.is_registered() && query.age() > time)
     }
 
+    /// Whether a client's query holds more than so many bytes, and has run for longer than this.
+    pub fn has_large(&self, bytes: u64, age: Duration) -> bool {
+        self.statements(age).iter().any(|query| query.memory_bytes() > bytes)
+    }
+
     /// Asks those that have read the file for longer than this to leave it.
     pub fn ask_to_leave(&self, age: Duration) {
         let queries = self.statements(age);
@@ -115,7 +124,7 @@ impl RunningQueries {
 
     /// The same, if all long queries arrived after this time and can run again.
     pub fn interrupt_younger_than(&self, arrived: Instant) -> bool {
-        self.interrupt_last_of(|statement| statement.arrived > arrived && !statement.is_committed.load(Relaxed))
+        self.interrupt_last_of(|statement| statement.arrived > arrived && statement.can_rerun())
     }
 
     /// Of several queries that hold more than this, ends the last to arrive, if it can run again.
@@ -135,7 +144,7 @@ impl RunningQueries {
             return true;
         }
         let rank =
-            |query: &&Arc<Query>| query.statement.as_ref().map(|it| (!it.is_committed.load(Relaxed), it.arrived));
+            |query: &&Arc<Query>| query.statement.as_ref().map(|it| (it.can_rerun(), it.arrived));
         let all_give_way = queries.iter().flat_map(|query| &query.statement).all(gives_way);
         let last = queries.iter().filter(|query| all_give_way && query.ended.get().is_none()).max_by_key(rank);
         last.inspect(|query| self.end(query, EndReason::Memory)).is_some()

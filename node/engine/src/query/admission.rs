@@ -3,6 +3,7 @@
 //! Until its reader has a row, a query can begin anew. It does so if it is too long for an express lane, if it lacks
 //! memory, and if it has read the store's file for so long that checkpoints suffer.
 
+use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,7 @@ use super::spec::QuerySpec;
 use super::status::{Listing, QueryWait};
 use super::{Message, ResultInfo, copy};
 use crate::store::memory_limit::INTERVAL;
+use crate::store::options::StoreOptions;
 
 /// A query that seems to end within this time stays on the store's file.
 const SOON: Duration = Duration::from_secs(30);
@@ -32,6 +34,8 @@ const MAX_YIELDS: u32 = 5;
 enum Grant {
     /// What others leave. If large queries meet, the younger gives way.
     Shared,
+    /// So little that they spill early, beside a query that will not give its memory back soon.
+    Beside,
     /// All that there is. No other query gets a regular slot meanwhile.
     Alone,
     /// Alone too, but so little that they spill early. That leaves room for what cannot spill.
@@ -49,8 +53,12 @@ pub(super) struct Admission {
     grant: Grant,
     /// How often it has given way to others.
     yields: u32,
-    /// The last attempt, and its limit.
-    last: Option<(Arc<Query>, u64)>,
+    /// Whether it has had [`Grant::Beside`].
+    has_run_beside: bool,
+    /// Whether it has let others in while it ran alone. If that has cost it an attempt, it does not do so again.
+    has_let_in: bool,
+    /// How long it has waited for slots and memory.
+    queued: Duration,
     source: Source,
     alone: Option<(OwnedMutexGuard<()>, QueuePause)>,
     pub listing: Listing,
@@ -68,7 +76,9 @@ impl Admission {
             slot: None,
             grant: Grant::Shared,
             yields: 0,
-            last: None,
+            has_run_beside: false,
+            has_let_in: false,
+            queued: Duration::ZERO,
             source: Source::File,
             alone: None,
             listing: store.slots().listed.add(spec.statement),
@@ -80,10 +90,10 @@ impl Admission {
         self.store.upgrade().ok_or(QueryError::Closing)
     }
 
-    /// Waits for its turn, and begins an attempt. Also returns the time from the query's arrival to that turn.
+    /// Waits for its turn, and begins an attempt. Also returns how long the query has waited so far.
     pub(super) async fn begin(&mut self) -> Result<(Attempt, ResultInfo, Duration), QueryError> {
         loop {
-            let store = self.store()?;
+            let (store, asked) = (self.store()?, Instant::now());
             let slot = match self.slot.take() {
                 Some(slot) => slot,
                 None => {
@@ -92,34 +102,51 @@ impl Admission {
                 }
             };
             self.slot = Some(slot.clone());
-            if self.grant != Grant::Shared && self.alone.is_none() {
-                self.listing.waits(QueryWait::Memory);
-                let alone = timeout_at(self.deadline.into(), wait_for_memory(&*store, self.arrived)).await;
-                self.alone = Some(alone.map_err(|_| QueryError::Memory("other queries kept it".into()))?);
+            if matches!(self.grant, Grant::Alone | Grant::Frugal) && self.alone.is_none() {
+                self.wait_for_turn(&*store).await?;
             }
-            let (queued, memory_bytes) = (self.arrived.elapsed(), self.memory_bytes(&*store));
-            let spec = QuerySpec { memory_bytes: Some(memory_bytes), ..self.spec.clone() };
+            self.queued += asked.elapsed();
+            let memory_bytes = Some(self.memory_bytes(self.grant, &store.shared().options));
+            let spec = QuerySpec { memory_bytes, ..self.spec.clone() };
             let registered = store.shared().running.register_statement(spec.caller, self.arrived, self.deadline);
-            self.listing.runs(&registered.0);
-            self.last = Some((Arc::clone(&registered.0), memory_bytes));
+            let query = Arc::clone(&registered.0);
+            self.listing.runs(&query);
             match Attempt::begin(&*store, spec, self.source, registered, slot).await {
-                Ok((attempt, info)) => return Ok((attempt, info, queued)),
+                Ok((attempt, info)) => return Ok((attempt, info, self.queued)),
                 // Only a copy takes so long to begin that others may need its memory meanwhile.
-                Err(error) if self.source == Source::Copy && self.recovers_from(&error) => {}
+                Err(error) if self.source == Source::Copy && self.recovers_from(&query, &error) => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    fn memory_bytes(&self, store: &dyn Host) -> u64 {
-        let options = &store.shared().options;
-        let bytes = match self.grant {
+    /// Waits until it has the memory to itself, or should try to do without.
+    async fn wait_for_turn(&mut self, store: &dyn Host) -> Result<(), QueryError> {
+        self.listing.waits(QueryWait::Memory);
+        let has_tried = self.has_run_beside;
+        let hopeless = async {
+            while has_tried || !store.shared().has_long_holder() {
+                sleep(INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = hopeless => (self.grant, self.has_run_beside) = (Grant::Beside, true),
+            alone = timeout_at(self.deadline.into(), wait_for_memory(store, self.arrived)) => {
+                self.alone = Some(alone.map_err(|_| QueryError::Memory("other queries kept it".into()))?);
+            }
+        }
+        Ok(())
+    }
+
+    fn memory_bytes(&self, grant: Grant, options: &StoreOptions) -> u64 {
+        let bytes = match grant {
             // A small store counts on these limits when it checks that a commit has room.
             Grant::Shared if !options.applies_during_checkpoints => options.query_memory_bytes,
             Grant::Shared | Grant::Alone => options.lone_query_bytes(),
-            Grant::Frugal => options.query_memory_bytes,
+            Grant::Beside | Grant::Frugal => options.query_memory_bytes,
         };
-        bytes.max(options.query_memory_bytes).min(self.spec.memory_bytes.unwrap_or(u64::MAX))
+        bytes.min(self.spec.memory_bytes.unwrap_or(u64::MAX))
     }
 
     /// The attempt's first rows, end or error. None if the query has to begin again.
@@ -138,37 +165,48 @@ impl Admission {
             }
         }
         let query = Arc::clone(&attempt.query);
+        let Self { store, spec, alone, has_let_in, .. } = self;
+        let lets_others_in = async {
+            if let Some(patience) = store.upgrade().map(|store| store.shared().options.memory_patience)
+                && alone.is_some()
+                && !*has_let_in
+            {
+                sleep(patience).await;
+                (*alone, *has_let_in) = (None, true);
+            }
+            pending().await
+        };
         let message = tokio::select! {
             biased;
-            message = attempt.receive() => message,
-            () = should_copy(&self.store, &self.spec, &query) => {
-                self.source = Source::Copy;
-                return None;
-            }
+            message = attempt.receive() => Some(message),
+            () = should_copy(store, spec, &query) => None,
+            never = lets_others_in => never,
         };
         match message {
-            Message::Failed(error) if self.recovers_from(&error) => None,
-            message => Some(message),
+            None => {
+                self.source = Source::Copy;
+                None
+            }
+            Some(Message::Failed(error)) if self.recovers_from(&query, &error) => None,
+            message => message,
         }
     }
 
-    /// Whether another attempt may do better. If so, prepares it.
-    fn recovers_from(&mut self, error: &QueryError) -> bool {
-        let (QueryError::Memory(_), Ok(store), Some((query, bytes))) = (error, self.store(), self.last.take()) else {
-            return false;
-        };
+    /// Whether another attempt may do better than this one. If so, prepares it.
+    fn recovers_from(&mut self, query: &Query, error: &QueryError) -> bool {
+        let (QueryError::Memory(_), Ok(store)) = (error, self.store()) else { return false };
         if self.slot.take_if(|slot| slot.expires().is_some()).is_some() {
             return true;
         }
-        let options = &store.shared().options;
-        let most = options.lone_query_bytes().min(self.spec.memory_bytes.unwrap_or(u64::MAX));
+        let [had, most, least] =
+            [self.grant, Grant::Alone, Grant::Frugal].map(|grant| self.memory_bytes(grant, &store.shared().options));
         let has_yielded = query.had_company() || query.ended().is_some();
         self.yields += u32::from(has_yielded);
         self.alone.take_if(|_| has_yielded);
         self.grant = match self.grant {
-            Grant::Shared if has_yielded || bytes < most => Grant::Alone,
+            Grant::Shared | Grant::Beside if has_yielded || had < most => Grant::Alone,
             grant if has_yielded && self.yields <= MAX_YIELDS => grant,
-            Grant::Shared | Grant::Alone if bytes > options.query_memory_bytes => Grant::Frugal,
+            Grant::Shared | Grant::Alone if had > least => Grant::Frugal,
             _ => return false,
         };
         tracing::info!(%error, grant = ?self.grant, "a query runs again alone");

@@ -33,6 +33,11 @@ impl Shared {
         Reserve(self)
     }
 
+    /// Whether a query has much memory, and has run for so long that it will probably not end soon.
+    pub(crate) fn has_long_holder(&self) -> bool {
+        self.running.has_large(self.options.query_memory_bytes, self.options.memory_patience)
+    }
+
     fn follow_writers(&self) {
         if self.memory.query_bytes() > 0 {
             self.enforce_limit(&mut self.memory.state.lock());
@@ -73,7 +78,7 @@ impl Shared {
             self.running.interrupt_youngest();
         }
         // Each query uses all threads, so taking turns costs no time, while spilling does.
-        if held > state.bytes / 2 {
+        if held > state.bytes / 2 && !self.has_long_holder() {
             self.running.interrupt_youngest_holding(self.options.query_memory_bytes);
         }
         self.adapt_spill(&mut state, usage.spilled)

@@ -73,7 +73,8 @@ pub struct StoreOptions {
     pub longest_copy: Duration,
     /// How long queries may keep a checkpoint from beginning before they are asked to leave the file.
     pub checkpoint_patience: Duration,
-
+    /// How long a large query may make others wait for its memory before they are tried beside it.
+    pub memory_patience: Duration,
     /// How much memory the last changes of keys and jobs may take, in bytes. They are kept for clients that watch keys.
     /// All partitions have equal shares.
     pub history_bytes: usize,
@@ -126,7 +127,7 @@ impl StoreOptions {
             waiting_queries: 16 * concurrent_queries,
             longest_copy: limits::INTERNAL_TIME,
             checkpoint_patience: Duration::from_secs(60),
-
+            memory_patience: Duration::from_secs(60),
             history_bytes: 96 << 20,
             history_age: Duration::MAX,
             keys_per_partition: limits::KEYS_PER_PARTITION,

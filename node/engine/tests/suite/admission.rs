@@ -80,6 +80,41 @@ async fn a_lone_query_borrows_free_memory() {
     }
 }
 
+/// A store, and an endless query that holds half of its memory.
+async fn half_taken() -> (TempDir, Store, JoinSet<Result<i64, QueryError>>) {
+    let (folder, store) = fresh_with(|options| {
+        (options.memory_bytes, options.max_memory_bytes) = (512 << 20, 512 << 20);
+        (options.express_queries, options.memory_patience) = (0, Duration::from_secs(2));
+    });
+    let sql = "SELECT count(*) FROM range(1000000000000000) a
+               JOIN range(6000000) b ON (hash(a.range) % 6000000)::BIGINT = b.range";
+    let mut endless = JoinSet::new();
+    spawn(&mut endless, &store, sql);
+    until(|| store.queries().iter().any(|it| it.memory_bytes > 224 << 20)).await;
+    (folder, store, endless)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_query_does_not_wait_for_the_end_of_an_endless_one() {
+    let (_folder, store, mut endless) = half_taken().await;
+    let sql = "SELECT count(*) FROM (SELECT DISTINCT hash(range) FROM range(12000000))";
+    assert_eq!(timeout(PATIENCE, number(&store, sql, &[])).await, Ok(12_000_000));
+    assert!(endless.try_join_next().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_endless_query_that_runs_alone_lets_others_in() {
+    let (_folder, store, first) = half_taken().await;
+    let (mut second, waits) = (JoinSet::new(), || Vec::from_iter(store.queries().iter().map(|it| it.wait)));
+    let sql =
+        "SELECT sum(hash(range, n)) FROM range(1000000000000000), (SELECT len(list(range)) AS n FROM range(18000000))";
+    spawn(&mut second, &store, sql);
+    until(|| waits().contains(&Some(QueryWait::Memory))).await;
+    drop(first);
+    until(|| waits() == [None]).await;
+    assert_eq!(timeout(PATIENCE, number(&store, "SELECT count(*) FROM range(1000)", &[])).await, Ok(1_000));
+}
+
 /// A store with 5,000 rows whose checkpoints have little patience.
 async fn impatient() -> (TempDir, Store, Table) {
     let (folder, store) = fresh_with(|options| {
