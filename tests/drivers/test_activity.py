@@ -61,6 +61,29 @@ def test_an_admin_finds_the_blocker_and_terminates_it(connect, hold):
     assert admin.execute("SELECT n FROM t").fetchall() == [(2,)]
 
 
+@pytest.mark.parametrize(
+    "key, ids", [("4294967298", (1, 2, 1)), ("-2", (2**32 - 1, 2**32 - 2, 1)), ("-1, 7", (2**32 - 1, 7, 2))]
+)
+def test_advisory_locks_are_listed_with_their_holders_and_waiters(connect, key, ids):
+    admin, holder, waiter = connect(), connect(), connect()
+    pids, want = (waiter.info.backend_pid, holder.info.backend_pid), f"SELECT pg_advisory_xact_lock_shared({key})"
+    locks = f"""SELECT pid, classid, objid, objsubid, mode, granted FROM pg_locks
+        WHERE locktype = 'advisory' AND pid IN {pids} ORDER BY granted"""
+    holder.execute(f"SELECT pg_advisory_lock({key})")
+    waiter.execute("BEGIN")
+    with ThreadPoolExecutor(1) as pool, holder:
+        waiting = pool.submit(waiter.execute, want)
+        wait_for(admin, locks, (pids[0], *ids, "ShareLock", False))
+        assert admin.execute(locks).fetchall()[1:] == [(pids[1], *ids, "ExclusiveLock", True)]
+        wait_for(admin, "SELECT pid, (pg_blocking_pids(pid))[1] FROM pg_stat_activity", pids)
+        wait_for(admin, "SELECT pid, wait_event_type, wait_event FROM pg_stat_activity", (pids[0], "Lock", "advisory"))
+        holder.execute(f"SELECT pg_advisory_unlock({key})")
+        waiting.result()
+        assert admin.execute(locks).fetchall() == [(pids[0], *ids, "ShareLock", True)]
+    waiter.execute("COMMIT")
+    assert admin.execute(locks).fetchall() == []
+
+
 def test_a_cancelled_session_goes_on(connect):
     admin, waiter = connect(), connect()
     admin.execute("CREATE TABLE t AS SELECT 0 AS n")

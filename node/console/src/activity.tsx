@@ -11,7 +11,7 @@ import { formatBytes, formatCount, formatMillis, formatQuantity } from "./values
 /** Totals change slowly, and are the most to read. */
 const TOTALS_POLL_MILLIS = 10_000;
 
-const WAITS: Record<string, string> = { lock: "a lock", row: "a row lock", slot: "a query slot", memory: "memory" };
+const WAITS: Record<string, string> = { lock: "a lock", row: "a row lock", advisory: "an advisory lock", slot: "a query slot", memory: "memory" };
 
 function useListed<T>(fetch: () => Promise<Listed<T>>, millis: number) {
   const { value, ...rest } = usePolled(fetch, millis);
@@ -115,6 +115,11 @@ function Sessions({ fetched, onEnd }: { fetched: Fetched<Session[]>; onEnd(sessi
   );
 }
 
+function lockedObject({ kind, schema_name, table_name, advisory_key }: Lock) {
+  if (kind === "advisory") return `advisory key ${advisory_key}`;
+  return `${kind === "row" ? "rows of " : ""}${[schema_name, table_name].filter(Boolean).join(".") || "a table"}`;
+}
+
 function Locks({ fetched, sessions }: { fetched: Fetched<Lock[]>; sessions: Session[] }) {
   return (
     <Listing
@@ -122,7 +127,7 @@ function Locks({ fetched, sessions }: { fetched: Fetched<Lock[]>; sessions: Sess
       fetched={fetched}
       empty="No lock is held or waited for."
       columns={{
-        "On": (it) => `${it.kind === "row" ? "rows of " : ""}${[it.schema_name, it.table_name].filter(Boolean).join(".") || "a table"}`,
+        "On": lockedObject,
         "Session": (it) => <SessionName {...it} />,
         "Mode": (it) => it.mode,
         "State": (it) => (it.granted ? "held" : <><span class="badge">waiting</span><Blockers pids={it.blocked_by} sessions={sessions} /></>),

@@ -42,6 +42,7 @@ export interface Lock extends Pick<Client, "pid" | "user_name">, Pick<Waiting, "
   mode: string;
   granted: boolean;
   waiting_since: string | null;
+  advisory_key: string | null;
 }
 
 export interface StatementTotals extends Record<"calls" | "errors" | "total_ms" | "mean_ms" | "max_ms" | "rows" | "rows_read", number> {
@@ -100,7 +101,7 @@ export const fetchStorage = async () => (await read<TableStorage>(QUERIES.storag
 
 /** The rows of `raftduck.queries` without a statement, which would show in the gateway's rates. */
 export async function fetchOverview(): Promise<{ running: RunningStatement[]; notes: string[] }> {
-  const { queries, notes = [] } = await getJson<{ queries: RunningStatement[]; notes?: string[] }>("v1/queries", AbortSignal.timeout(TIMEOUT_MILLIS));
+  const { queries, notes = [] } = await getJson<{ queries: RunningStatement[]; notes?: string[] }>("v1/queries?all=true", AbortSignal.timeout(TIMEOUT_MILLIS));
   return { running: queries.filter((query) => !isOwn(query)), notes };
 }
 

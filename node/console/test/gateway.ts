@@ -118,7 +118,7 @@ export async function startFakeGateway({ port = 0, prefix = "", empty = false } 
       return result ? json(response, result) : problem(response, 400, "not_supported", "that table is not here");
     }
     if (path === "/v1/sql") return statement(JSON.parse(body.toString()), response);
-    if (path === "/v1/queries") return json(response, { queries: gateway.systemTables.queries, notes: gateway.notes });
+    if (path === "/v1/queries") return json(response, { queries: url.searchParams.get("all") === "true" ? gateway.systemTables.queries : [], notes: gateway.notes });
     if (path === "/v1/user") {
       const roles = isReader ? ["read"] : ["write", "read"];
       return json(response, { name: roles[0], credential: "tokens file", roles, creates_roles: false, loads: !isReader, storage_key: null });

@@ -41,8 +41,8 @@ pub use fair_queue::{FairQueue, QueuePause, QueuePermit};
 pub use fault::Fault;
 pub use given::QueryTable;
 pub use process::{
-    IdleProcess, ParquetFile, ProcessAnswer, ProcessError, ProcessLimits, ProcessMemory, ProcessPool, ProcessShares,
-    QueryProcess, missing_protections, parquet_rows, program, run_child,
+    IdleProcess, ParquetFile, ProcessAnswer, ProcessError, ProcessGauge, ProcessLimits, ProcessMemory, ProcessPool,
+    ProcessShares, QueryProcess, missing_protections, parquet_rows, program, run_child,
 };
 pub use profile::{Operator, Profile};
 pub use scanned::ScanStats;

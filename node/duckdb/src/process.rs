@@ -18,6 +18,7 @@ mod arrow_view;
 mod checked;
 mod child;
 mod confine;
+mod gauge;
 mod keys;
 mod parent;
 mod parquet_file;
@@ -32,6 +33,7 @@ mod tables;
 mod watchdog;
 
 pub use child::run_child;
+pub use gauge::ProcessGauge;
 pub use parent::{IdleProcess, ProcessAnswer, QueryProcess};
 pub use parquet_file::{ParquetFile, parquet_rows};
 pub use pool::ProcessPool;

@@ -1,5 +1,6 @@
 //! The memory of the machine and of its control groups (cgroups(7)), as Linux reports it.
 
+use std::fmt::Display;
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -75,7 +76,12 @@ pub(crate) fn own_held_bytes() -> Option<u64> {
 
 /// The memory of this process that the kernel cannot reclaim. gVisor only reports it together with mapped files.
 pub(crate) fn resident_bytes() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
+    resident_bytes_of("self")
+}
+
+/// The same for a process by its name in `/proc`.
+pub(crate) fn resident_bytes_of(process: impl Display) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     kernel_bytes(&status, "RssAnon:").or_else(|| kernel_bytes(&status, "VmRSS:"))
 }
 

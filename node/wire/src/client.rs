@@ -240,7 +240,12 @@ impl Client {
         self.get(self.url(path::CLUSTER)).await
     }
 
-    /// The queries that are running on all gateways.
+    /// The statements and uploads that are running on all gateways.
+    pub async fn all_queries(&self) -> Result<QueriesAnswer, ClientError> {
+        self.request(Method::GET, self.url(path::QUERIES), |call| call.query(&[("all", "true")])).await
+    }
+
+    /// The queries that are running on this gateway.
     pub async fn queries(&self) -> Result<QueriesAnswer, ClientError> {
         self.get(self.url(path::QUERIES)).await
     }

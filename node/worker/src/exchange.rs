@@ -14,13 +14,15 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
-use raftduck_duckdb::{ProcessAnswer, ProcessError, ProcessPool, ProcessShares, QueryProcess, SpillFolder};
+use raftduck_duckdb::{
+    ProcessAnswer, ProcessError, ProcessGauge, ProcessPool, ProcessShares, QueryProcess, SpillFolder,
+};
 use raftduck_model::{Table, limits};
 use raftduck_rows::batch;
 use raftduck_wire::proto::store::query_error::{Code, Resource};
 use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{
-    DeliverRequest, ExchangeRequest, ExchangedTable, QueryEnd, QueryError, QueryFrame, QueryStart,
+    DeliverRequest, ExchangeRequest, ExchangedTable, QueryActivity, QueryEnd, QueryError, QueryFrame, QueryStart,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
@@ -30,18 +32,25 @@ use tonic::Status;
 /// How many frames of an answer wait for its reader.
 const WAITING_FRAMES: usize = 2;
 
-/// The exchanges that receive rows, by their ids.
-type Receiving = Arc<Mutex<HashMap<String, Arc<tokio::sync::Mutex<Incoming>>>>>;
+/// The exchanges that have not ended, by their ids.
+type Open = Arc<Mutex<HashMap<String, Arc<Exchange>>>>;
 
 /// The exchanges in which this store takes part.
 pub(crate) struct Exchanges {
-    receiving: Receiving,
+    open: Open,
     /// Queries that find none are refused at once: if they waited here while they are served elsewhere, two of them could
     /// wait for each other. Their gateways then collect the rows.
     turns: Arc<Semaphore>,
     shares: ProcessShares,
     spill: Option<SpillFolder>,
     processes: ProcessPool,
+}
+
+struct Exchange {
+    /// The gateway's number for its statement.
+    statement: u64,
+    gauge: ProcessGauge,
+    incoming: tokio::sync::Mutex<Incoming>,
 }
 
 /// The rows of an exchange, on their way to the query process.
@@ -56,21 +65,21 @@ struct Incoming {
 
 /// The right to run an exchange. Dropping it ends the exchange.
 struct Turn {
-    receiving: Receiving,
+    open: Open,
     id: String,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        self.receiving.lock().remove(&self.id);
+        self.open.lock().remove(&self.id);
     }
 }
 
 impl Exchanges {
     pub(crate) fn new(shares: ProcessShares, spill: Option<SpillFolder>) -> Self {
         let (turns, processes) = (Arc::new(Semaphore::new(shares.count)), ProcessPool::new(shares.count));
-        Self { receiving: Arc::default(), turns, shares, spill, processes }
+        Self { open: Arc::default(), turns, shares, spill, processes }
     }
 
     /// Begins an exchange. The frames of the answer come once all rows are there: a start, batches and an end, or an
@@ -98,12 +107,14 @@ impl Exchanges {
         }
         process.plan().await.map_err(failed)?;
 
+        let gauge = process.gauge();
         let (received, process_received) = oneshot::channel();
         let mut incoming = Incoming { process: Some((process, received)), next: HashMap::new(), unfinished };
         // No store sends rows of a replicated table if its partition is missing in a partial answer.
         incoming.pass_on_if_complete();
-        self.receiving.lock().insert(request.exchange.clone(), Arc::new(tokio::sync::Mutex::new(incoming)));
-        let turn = Turn { receiving: self.receiving.clone(), id: request.exchange, _permit: permit };
+        let exchange = Exchange { statement: request.statement, gauge, incoming: tokio::sync::Mutex::new(incoming) };
+        self.open.lock().insert(request.exchange.clone(), Arc::new(exchange));
+        let turn = Turn { open: self.open.clone(), id: request.exchange, _permit: permit };
         let (sender, frames) = mpsc::channel(WAITING_FRAMES);
         let processes = self.processes.clone();
         tokio::spawn(async move {
@@ -128,14 +139,24 @@ impl Exchanges {
         Ok(ReceiverStream::new(frames).boxed())
     }
 
+    /// The memory of each exchange's process. That cannot tell its progress: it does not know how many rows will come.
+    pub(crate) fn activity(&self) -> Vec<QueryActivity> {
+        let open: Vec<_> = self.open.lock().values().cloned().collect();
+        let activity = |exchange: Arc<Exchange>| {
+            let memory_bytes = exchange.gauge.resident_bytes()?;
+            Some(QueryActivity { statement: exchange.statement, memory_bytes, ..QueryActivity::default() })
+        };
+        open.into_iter().filter_map(activity).collect()
+    }
+
     /// Takes rows that a store sends for an exchange.
     ///
     /// # Errors
     /// If the exchange has ended, or if a message was lost. Its answer then has the reason.
     pub(crate) async fn take(&self, request: DeliverRequest) -> Result<(), Status> {
-        let exchange = self.receiving.lock().get(&request.exchange).cloned();
+        let exchange = self.open.lock().get(&request.exchange).cloned();
         let exchange = exchange.ok_or_else(|| Status::aborted("the exchange has ended"))?;
-        let mut incoming = exchange.lock().await;
+        let mut incoming = exchange.incoming.lock().await;
         let taken = incoming.take(request).await;
         taken.map_err(|error| {
             let status = Status::aborted(error.to_string());

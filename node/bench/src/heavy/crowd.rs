@@ -98,7 +98,7 @@ impl Heavy<'_> {
     }
 
     async fn wait_for_end(&self, id: &str) -> anyhow::Result<()> {
-        while self.client.queries().await?.queries.iter().any(|query| query.id == id) {
+        while self.client.all_queries().await?.queries.iter().any(|query| query.id == id) {
             sleep(PAUSE).await;
         }
         Ok(())

@@ -5,6 +5,7 @@
 //! their names say.
 
 pub mod activity;
+pub mod advisory;
 pub mod archive_status;
 pub mod audit;
 pub mod catalog;

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use raftduck_request::caller::Caller;
+use raftduck_wire::http::QueryInfo;
 
 mod cancel_keys;
 mod listen;
@@ -63,6 +64,12 @@ impl Running {
         self.queries.load(Ordering::Relaxed)
     }
 
+    /// The statements that read tables, the oldest first. They lack what only a [`crate::activity::Survey`] finds out.
+    pub fn queries(&self, selection: Selection) -> Vec<QueryInfo> {
+        let sessions = self.sessions().into_iter().filter(|session| session.is_in(selection));
+        oldest_first(sessions.flat_map(|session| session.queries()))
+    }
+
     /// Cancels the statements with this id, or only those of the caller `of`. Returns their number.
     pub fn cancel(&self, id: &str, of: Option<Caller>) -> u32 {
         let sessions = self.sessions().into_iter().filter(|session| of.is_none_or(|caller| caller == session.caller));
@@ -77,4 +84,10 @@ impl Running {
     fn session(&self, pid: i32) -> Option<Arc<ListedSession>> {
         self.sessions.lock().get(&pid)?.upgrade()
     }
+}
+
+pub(crate) fn oldest_first(queries: impl Iterator<Item = QueryInfo>) -> Vec<QueryInfo> {
+    let mut queries = Vec::from_iter(queries);
+    queries.sort_by(|first, second| second.elapsed_ms.total_cmp(&first.elapsed_ms));
+    queries
 }

@@ -49,7 +49,8 @@ pub(crate) struct Wait<'a> {
     next_search: Instant,
     /// Since when it is the youngest in a cycle.
     victim_since: Option<Instant>,
-    wanted: Wanted,
+    /// What it is listed as. [`Self::queue_for`] sets it.
+    pub wanted: Wanted,
     /// Shows it among its session's waits, once another transaction has been in its way.
     listed: Option<Arc<LockWait>>,
 }
@@ -235,7 +236,7 @@ impl<'a> Wait<'a> {
             && let Some(session) = self.control.session.upgrade()
         {
             let since = Timestamp::now().checked_sub(self.began.elapsed()).unwrap_or_default();
-            self.listed = Some(session.note_wait(LockWait::new(self.wanted, since, holder)));
+            self.listed = Some(session.note_wait(LockWait::new(self.wanted.clone(), since, holder)));
         }
     }
 

@@ -208,6 +208,7 @@ impl Execution<'_> {
             turn.memory.limits(asked.call.bounds.memory.map(|own| own.0), asked.time_left(), control.spill.clone());
         let taken = statements.process_pool.take(&limits, &asked.zoned(sql), asked.max_rows).await;
         let mut process = taken.map_err(|error| asked.process_error(error))?;
+        asked.call.meter.add_process(process.gauge());
         if asked.call.meter.is_traced() {
             process.profile().await.map_err(|error| asked.process_error(error))?;
         }

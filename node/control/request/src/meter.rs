@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raftduck_duckdb::Profile;
+use raftduck_duckdb::{ProcessGauge, Profile};
 use raftduck_model::StoreId;
 use raftduck_wire::http::Statistics;
 use tokio::time::Instant;
@@ -79,6 +79,8 @@ struct Measurements {
     traced: Option<Vec<StoreTrace>>,
     /// That of the gateway's query process, if tracing is on.
     profile: Profile,
+    /// Its query processes on the gateway.
+    processes: Vec<ProcessGauge>,
 }
 
 impl Measurements {
@@ -191,6 +193,19 @@ impl Meter {
     /// Adds to the size of the rows that stores have sent.
     pub fn received(&self, bytes: u64) {
         self.counted.lock().from_stores += bytes;
+    }
+
+    /// Counts the memory of a query process for as long as it works for the request.
+    pub fn add_process(&self, process: ProcessGauge) {
+        let processes = &mut self.counted.lock().processes;
+        processes.retain(|process| !process.is_over());
+        processes.push(process);
+    }
+
+    /// The memory that these processes have now; `None` without any.
+    pub fn process_bytes(&self) -> Option<u64> {
+        let processes = self.counted.lock().processes.clone();
+        processes.iter().filter_map(ProcessGauge::resident_bytes).reduce(u64::saturating_add)
     }
 
     /// Starts to record each store's answer. Earlier ones are discarded.

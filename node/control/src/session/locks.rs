@@ -1,9 +1,10 @@
 //! The locks that a client asks for: those of tables, and advisory ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+pub use raftduck_cluster::advisory::AdvisoryLock;
 use raftduck_cluster::catalog::with_current_catalog;
 use raftduck_cluster::transaction::{Claim, LockRequest, Transaction, wait_for_table, wait_for_writers};
 use raftduck_cluster::waiter::Party;
@@ -19,17 +20,10 @@ use raftduck_sql::head::TableLocks;
 use raftduck_write::ddl;
 use raftduck_write::dml::for_update::{check_unchanged, restricted_tables};
 
-use super::Session;
+use super::{Inner, Session};
 
 /// The most advisory locks of a session, and of its transaction.
 const MOST_LOCKS: usize = 1_024;
-
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct AdvisoryLock {
-    /// One number or two.
-    pub key: Vec<i64>,
-    pub is_shared: bool,
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LockScope {
@@ -45,13 +39,12 @@ pub(super) struct SessionLocks {
     counts: BTreeMap<AdvisoryLock, u64>,
 }
 
-impl AdvisoryLock {
-    fn name(&self) -> String {
-        format!("advisory {:?}", self.key)
-    }
-
-    fn claim(&self) -> Claim {
-        if self.is_shared { Claim::Shared } else { Claim::Exclusive }
+impl Inner {
+    /// Those that the session or its transaction holds.
+    pub(super) fn advisory_locks(&self) -> BTreeSet<AdvisoryLock> {
+        let own = self.locks.lock().as_ref().map(|locks| locks.holder.clone());
+        let started = self.state.lock().transaction.as_ref().and_then(|open| open.started.clone());
+        own.into_iter().chain(started).flat_map(|holder| holder.advisory_locks()).collect()
     }
 }
 

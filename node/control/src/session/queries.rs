@@ -27,6 +27,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 pub(super) fn status_of(session: Weak<Inner>) -> impl Fn() -> SessionStatus + Send + Sync + 'static {
     move || {
         let Some(session) = session.upgrade() else { return SessionStatus::default() };
+        let advisory_locks = session.advisory_locks();
         let state = session.state.lock();
         let (settings, open) = (state.settings(), state.transaction.as_ref().filter(|open| open.is_explicit));
         let application = settings.get("application_name").filter(|name| !name.is_empty());
@@ -34,6 +35,7 @@ pub(super) fn status_of(session: Weak<Inner>) -> impl Fn() -> SessionStatus + Se
             application: application.map(|name| format!("{name:.200}")),
             transaction_began: open.map(|open| open.began),
             has_failed: state.has_failed(),
+            advisory_locks,
         }
     }
 }
@@ -110,8 +112,15 @@ impl Session {
         activity::signal(&self.gateway().control, &self.bearer(), pid, signal).await
     }
 
-    /// The statements that run on all gateways.
-    pub async fn queries(&self) -> QueriesAnswer {
+    /// The statements that read tables on this gateway. No other process is asked.
+    pub fn queries(&self) -> QueriesAnswer {
+        let control = &self.gateway().control;
+        let queries = control.running.queries(Selection::of(&self.bearer()));
+        QueriesAnswer { gateway: control.name.clone(), queries, notes: Vec::new() }
+    }
+
+    /// The statements and uploads that run on all gateways.
+    pub async fn all_queries(&self) -> QueriesAnswer {
         let (control, selection) = (&self.gateway().control, Selection::of(&self.bearer()));
         let survey = Survey::of_gateways(control, selection).await;
         QueriesAnswer { gateway: control.name.clone(), queries: survey.queries(), notes: survey.gaps }
@@ -130,7 +139,7 @@ impl Session {
         if cancelled == 0 && told == 0 {
             let id: String = id.chars().take(200).collect();
             return Err(Problem::new(Code::NoSuchQuery, format!("no query of yours with the id {id:?} runs"))
-                .hint("its id is in the header X-Request-Id; GET /v1/queries lists those that run"));
+                .hint("its id is in the header X-Request-Id; GET /v1/queries?all=true lists those that run"));
         }
         Ok(CancelAnswer { cancelled, told })
     }

@@ -4,6 +4,7 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
@@ -15,6 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::{Instant, timeout_at};
 
+use super::gauge::ProcessGauge;
 use super::{Head, ProcessError, ProcessLimits, Statement, VERSION, frame_head, read_head, request_tag, response_tag};
 use crate::profile::Profile;
 use crate::spill::ProcessFolder;
@@ -75,6 +77,8 @@ pub struct QueryProcess {
     deadline: Instant,
     tables: u32,
     initial_bytes: Option<u64>,
+    /// For the gauges of its current statement.
+    pid: Option<Arc<u32>>,
     /// Dropped after `child`, which writes there.
     _folder: Option<ProcessFolder>,
 }
@@ -134,7 +138,7 @@ impl IdleProcess {
         self.process.deadline = Instant::now() + time + GRACE;
         let Self { mut process, .. } = self.ready().await?;
         let time_millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        process.tables = 0;
+        (process.tables, process.pid) = (0, process.child.id().map(Arc::new));
         process.send_json(request_tag::STATEMENT, &Statement { sql: sql.to_owned(), max_rows, time_millis }).await?;
         Ok(process)
     }
@@ -165,7 +169,7 @@ impl QueryProcess {
         let (input, output) = (BufWriter::new(input), BufReader::new(output));
         let deadline = Instant::now() + limits.time + GRACE;
         let mut process =
-            Self { child, input, output, limits, deadline, tables: 0, initial_bytes: None, _folder: None };
+            Self { child, input, output, limits, deadline, tables: 0, initial_bytes: None, pid: None, _folder: None };
         process.send_json(tag, head).await?;
         Ok(process)
     }
@@ -207,6 +211,10 @@ impl QueryProcess {
         self.write(request_tag::RUN, &[]).await?;
         let schema = batch::decode_schema(&self.frame(response_tag::SCHEMA).await?).map_err(broken)?;
         Ok(ProcessAnswer { schema, process: self, truncated: None, profile: Profile::default() })
+    }
+
+    pub fn gauge(&self) -> ProcessGauge {
+        ProcessGauge(self.pid.as_ref().map(Arc::downgrade).unwrap_or_default())
     }
 
     fn held_bytes(&self) -> Option<u64> {
@@ -329,7 +337,7 @@ impl ProcessAnswer {
     pub fn into_idle(self) -> Option<IdleProcess> {
         let Self { mut process, truncated, .. } = self;
         truncated?;
-        process.deadline = Instant::now() + CLEANUP_TIME;
+        (process.deadline, process.pid) = (Instant::now() + CLEANUP_TIME, None);
         Some(IdleProcess { process, is_ready: false })
     }
 

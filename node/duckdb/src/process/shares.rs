@@ -21,7 +21,7 @@ pub struct ProcessShares {
     large_bytes: u64,
     threads: usize,
     large: Arc<Semaphore>,
-    /// Each statement that waits for the large limit has a clone.
+    /// Each statement that waits for the large limit has a clone, so one that gives up is no longer counted.
     waiting: Arc<()>,
 }
 
@@ -29,9 +29,8 @@ pub struct ProcessShares {
 pub struct ProcessMemory {
     bytes: u64,
     threads: usize,
-    _large: Option<OwnedSemaphorePermit>,
-    /// None for a share, for which nobody waits.
-    waiting: Option<Weak<()>>,
+    /// The large limit, with [`ProcessShares::waiting`]. None for a share, for which nobody waits.
+    large: Option<(OwnedSemaphorePermit, Weak<()>)>,
 }
 
 impl ProcessShares {
@@ -76,16 +75,16 @@ impl ProcessShares {
 
     fn memory(&self, large: Option<OwnedSemaphorePermit>) -> ProcessMemory {
         let bytes = if large.is_some() { self.large_bytes } else { self.share_bytes };
-        let waiting = large.as_ref().map(|_| Arc::downgrade(&self.waiting));
-        ProcessMemory { bytes, threads: self.threads, _large: large, waiting }
+        let large = large.map(|permit| (permit, Arc::downgrade(&self.waiting)));
+        ProcessMemory { bytes, threads: self.threads, large }
     }
 }
 
 impl ProcessMemory {
     /// Tells how many statements wait for this memory.
     pub fn waiters(&self) -> impl Fn() -> usize + Send + use<> {
-        let waiting = self.waiting.clone();
-        move || waiting.as_ref().map_or(0, |waiting| waiting.strong_count().saturating_sub(1))
+        let waiting = self.large.as_ref().map(|(_, waiting)| waiting.clone()).unwrap_or_default();
+        move || waiting.strong_count().saturating_sub(1)
     }
 
     /// The limits of a process whose caller may have `own_bytes`.

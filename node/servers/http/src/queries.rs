@@ -6,14 +6,23 @@ use axum::response::IntoResponse;
 use raftduck_control::caller::Role;
 use raftduck_control::{Code, Problem};
 use raftduck_wire::http::{CancelAnswer, QueriesAnswer, TerminateAnswer};
+use serde::Deserialize;
 
 use super::openapi::Operation;
-use super::uri::Names;
+use super::uri::{Names, query};
 use super::{Answered, json, session};
+
+#[derive(Deserialize)]
+struct Parameters {
+    #[serde(default)]
+    all: bool,
+}
 
 pub(super) async fn all(request: Request) -> Answered {
     let session = session(&request)?;
-    Ok(json(&session.queries().await))
+    let Parameters { all } = query(&request)?;
+    let answer = if all { session.all_queries().await } else { session.queries() };
+    Ok(json(&answer))
 }
 
 pub(super) async fn cancel(Names(id): Names<String>, request: Request) -> Answered {
@@ -32,7 +41,8 @@ pub(super) async fn terminate(Names(pid): Names<i32>, request: Request) -> Answe
 }
 
 pub(super) fn about_all() -> Operation {
-    Operation::of(Role::Read, "Lists the statements that run on all gateways: the token's own, or all for an admin")
+    Operation::of(Role::Read, "Lists the queries that run on this gateway: the token's own, or all for an admin")
+        .query("all", "boolean", "Lists the statements and uploads of all gateways, with waits, memory and progress")
         .answers::<QueriesAnswer>("The oldest first")
 }
 

@@ -56,12 +56,12 @@ pub struct QueryInfo {
     pub client_address: Option<String>,
     /// Its session's `application_name`, or else the client's `User-Agent`.
     pub application: Option<String>,
-    /// What it waits for: `lock`, `row`, `slot` or `memory`.
+    /// What it waits for: `lock`, `row`, `advisory`, `slot` or `memory`.
     pub wait: Option<String>,
     /// The sessions whose locks it waits for.
     #[serde(default)]
     pub blocked_by: Vec<i32>,
-    /// Its memory on all workers, in bytes, while some run it.
+    /// Its memory on all workers and in query processes, in bytes, while some run it.
     pub memory_bytes: Option<u64>,
     /// How far its slowest part on a worker is, from 0 to 1, if that is known.
     pub progress: Option<f64>,
@@ -72,7 +72,7 @@ pub struct QueryInfo {
 pub struct QueriesAnswer {
     /// The gateway that has answered.
     pub gateway: String,
-    /// The queries of all gateways, the oldest first.
+    /// Its queries, or with `all=true` the statements of all gateways. The oldest first.
     pub queries: Vec<QueryInfo>,
     /// Says which gateways are missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -1,10 +1,12 @@
 //! Tells gateways how their statements do on this store.
 
-use raftduck_engine::{QueryStatus, QueryWait, Store};
+use raftduck_engine::{QueryStatus, QueryWait};
 use raftduck_wire::proto::store::QueryActivity;
 use raftduck_wire::proto::store::query_activity::Wait;
 
-pub(super) fn running_queries(engine: &Store) -> Vec<QueryActivity> {
+use crate::store::Store;
+
+pub(super) fn running_queries(store: &Store) -> Vec<QueryActivity> {
     let activity = |status: QueryStatus| {
         let wait = match status.wait {
             None => Wait::Nothing,
@@ -14,5 +16,5 @@ pub(super) fn running_queries(engine: &Store) -> Vec<QueryActivity> {
         let QueryStatus { statement, progress, memory_bytes, .. } = status;
         QueryActivity { statement, wait: wait.into(), progress, memory_bytes }
     };
-    engine.queries().into_iter().map(activity).collect()
+    store.engine.queries().into_iter().map(activity).chain(store.exchanges.activity()).collect()
 }

@@ -159,7 +159,7 @@ impl store_server::Store for StoreService {
 
     async fn activity(&self, _: Request<ActivityRequest>) -> Result<Response<ActivityResponse>, Status> {
         Ok(Response::new(ActivityResponse {
-            queries: running_queries(&self.store()?.engine),
+            queries: running_queries(self.store()?),
             gateways: self.relay.gateways(),
             has_older_gateways: self.relay.has_older_gateways(),
         }))

@@ -44,7 +44,9 @@ async fn a_blocked_update_names_its_blocker_on_another_gateway_and_terminating_t
         assert_eq!(outcome(&admin, &sql).await, "row|t|t");
         let sql = "SELECT pid, table_name, blocked_by[1] FROM raftduck.locks WHERE NOT granted";
         wait_for(&admin, sql, &format!("{waiting}|t|{holding}")).await?;
-        let listed = cluster.client_of(1, TIMEOUT)?.queries().await?;
+        let other_gateway = cluster.client_of(1, TIMEOUT)?;
+        let (own, listed) = (other_gateway.queries().await?, other_gateway.all_queries().await?);
+        assert!(own.queries.is_empty(), "{own:?}");
         assert!(listed.notes.is_empty() && listed.queries.iter().any(|query| query.sql == UPDATE), "{listed:?}");
         terminate(&cluster, "anyone", TOKEN, &holding).await
     };
@@ -116,7 +118,7 @@ async fn a_gateway_that_does_not_answer_is_named() -> Result<()> {
         shell.args(["sql", "FROM raftduck.sessions", "--format", format]).envs(cluster.client_environment());
         shells.push(shell.stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?);
     }
-    let listed = http.queries().await;
+    let listed = http.all_queries().await;
     for shell in shells {
         let printed = String::from_utf8(shell.wait_with_output()?.stderr)?;
         assert!(printed.contains("warning: the gateway"), "{printed}");
@@ -125,4 +127,47 @@ async fn a_gateway_that_does_not_answer_is_named() -> Result<()> {
     let note = listed?.notes.pop().context("no gateway is missed")?;
     assert!(note.contains("has not answered"), "{note}");
     Ok(())
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn a_statement_has_the_memory_of_its_query_process() -> Result<()> {
+    let (_cluster, busy, admin) = start(1).await?;
+    let pid = name(&busy, "busy").await?;
+    let endless = format!("SELECT sum(n) FROM {}", super::ENDLESS);
+    let sql = format!(
+        "SELECT memory_bytes > 0, progress IS NULL FROM raftduck.queries WHERE pid = {pid} AND sql LIKE '%sum(%'"
+    );
+    tokio::select! {
+        ended = busy.batch_execute(&endless) => anyhow::bail!("the query has ended: {ended:?}"),
+        listed = wait_for(&admin, &sql, "t|t") => listed,
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn a_worker_reports_the_memory_of_an_exchange_until_it_ends() -> Result<()> {
+    use raftduck_tests::wait;
+    use raftduck_wire::credential::Credential;
+    use raftduck_wire::proto::store::{ActivityRequest, ExchangeRequest};
+
+    let (cluster, _, _) = start(1).await?;
+    let store = raftduck_wire::rpc::store(&cluster.worker_addresses()[0], &Credential::new(launch::CLUSTER_TOKEN))?;
+    let is_reported = async || {
+        let parts = store.clone().activity(ActivityRequest {}).await.ok()?.into_inner().queries;
+        Some(parts.iter().any(|part| part.statement == 7 && part.memory_bytes > 0))
+    };
+    let request = ExchangeRequest {
+        exchange: "endless".to_owned(),
+        sql: format!("SELECT sum(n) FROM {}", super::ENDLESS),
+        timeout_ms: 600_000,
+        statement: 7,
+        ..ExchangeRequest::default()
+    };
+    let frames = store.clone().exchange(request).await?;
+    wait::until("it is reported", TIMEOUT, async || is_reported().await?.then_some(())).await?;
+    drop(frames);
+    wait::until("it is no longer reported", TIMEOUT, async || (!is_reported().await?).then_some(())).await
 }

@@ -15,7 +15,8 @@ use crate::running::report::{PATIENCE, SessionInfo, Wanted};
 
 const TO_WRITE: &str = "RowExclusiveLock";
 /// No lock keeps readers out.
-const AGAINST_WRITERS: &str = "ExclusiveLock";
+const EXCLUSIVE: &str = "ExclusiveLock";
+const SHARED: &str = "ShareLock";
 
 /// A row of `raftduck.locks`.
 #[derive(Serialize)]
@@ -31,15 +32,19 @@ pub struct LockInfo {
     granted: bool,
     waiting_since: Option<String>,
     blocked_by: Vec<i32>,
+    advisory_key: Option<String>,
 }
 
 impl LockInfo {
-    /// One that is granted. None if it is neither for a table nor for rows.
-    fn new(session: &SessionInfo, wanted: Wanted, visible: &Meta) -> Option<Self> {
-        let (kind, id, mode) = match wanted {
-            Wanted::Rows(table) => ("row", table, TO_WRITE),
-            Wanted::TableToWrite(table) => ("table", Some(table), TO_WRITE),
-            Wanted::WholeTable(table) => ("table", Some(table), AGAINST_WRITERS),
+    /// One that is granted. None for the kinds that are not listed.
+    fn new(session: &SessionInfo, wanted: &Wanted, visible: &Meta) -> Option<Self> {
+        let (kind, id, advisory_key, mode) = match wanted {
+            Wanted::Rows(table) => ("row", *table, None, TO_WRITE),
+            Wanted::TableToWrite(table) => ("table", Some(*table), None, TO_WRITE),
+            Wanted::WholeTable(table) => ("table", Some(*table), None, EXCLUSIVE),
+            Wanted::Advisory(lock) => {
+                ("advisory", None, Some(lock.key_text()), if lock.is_shared { SHARED } else { EXCLUSIVE })
+            }
             Wanted::Other => return None,
         };
         let table = id.and_then(|id| visible.tables.get(&id));
@@ -55,6 +60,7 @@ impl LockInfo {
             granted: true,
             waiting_since: None,
             blocked_by: Vec::new(),
+            advisory_key,
         })
     }
 }
@@ -84,13 +90,15 @@ impl Survey {
             let mut locks = Vec::new();
             for session in &self.sessions {
                 let own = session.transactions.iter().filter_map(|txn| held.get(txn)).flatten();
-                locks.extend(own.filter_map(|lock| LockInfo::new(session, *lock, visible)));
+                locks.extend(own.filter_map(|lock| LockInfo::new(session, lock, visible)));
+                let advisory = session.advisory_locks.iter().cloned().map(Wanted::Advisory);
+                locks.extend(advisory.filter_map(|lock| LockInfo::new(session, &lock, visible)));
                 locks.extend(session.waits.iter().filter_map(|wait| {
                     Some(LockInfo {
                         granted: false,
                         waiting_since: Some(wait.since.clone()),
                         blocked_by: vec![self.pid_of(wait.holder)],
-                        ..LockInfo::new(session, wait.wanted, visible)?
+                        ..LockInfo::new(session, &wait.wanted, visible)?
                     })
                 }));
             }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::gateways::Gateways;
 use crate::control::Control;
+use crate::running::oldest_first;
 use crate::running::report::{IN_TRANSACTION, PATIENCE, Question, Report, Selection, SessionInfo, Wanted, moment};
 use crate::transaction::{self, OpenTransaction};
 
@@ -77,9 +78,7 @@ impl Survey {
     /// The running statements, the oldest first.
     pub fn queries(&self) -> Vec<QueryInfo> {
         let queries = self.sessions.iter().flat_map(|session| &session.queries);
-        let mut queries: Vec<_> = queries.map(|(_, query)| query.clone()).collect();
-        queries.sort_by(|first, second| second.elapsed_ms.total_cmp(&first.elapsed_ms));
-        queries
+        oldest_first(queries.map(|(_, query)| query.clone()))
     }
 
     /// That of its session. Without one, it is made of the random bits of the id, so that all gateways agree on it.
@@ -115,8 +114,7 @@ impl Survey {
             }
             let holders: BTreeSet<_> = session.waits.iter().map(|wait| self.pid_of(wait.holder)).collect();
             session.blocked_by = Vec::from_iter(holders);
-            let wanted = session.waits.first().map(|wait| wait.wanted);
-            session.wait = wanted.map(|it| if matches!(it, Wanted::Rows(_)) { "row" } else { "lock" }.to_owned());
+            session.wait = session.waits.first().map(|wait| wait_for(&wait.wanted).to_owned());
             // The earlier ones are only open results.
             if let Some((_, newest)) = session.queries.last_mut() {
                 session.wait = session.wait.take().or(newest.wait.take());
@@ -127,9 +125,18 @@ impl Survey {
     }
 }
 
-/// A statement has the memory of all of its parts, and is as far as the slowest.
+fn wait_for(wanted: &Wanted) -> &'static str {
+    match wanted {
+        Wanted::Rows(_) => "row",
+        Wanted::Advisory(_) => "advisory",
+        Wanted::TableToWrite(_) | Wanted::WholeTable(_) | Wanted::Other => "lock",
+    }
+}
+
+/// A statement has the memory of all of its parts beside that on its gateway, and is as far as the slowest.
 fn add_parts(query: &mut QueryInfo, parts: &[&QueryActivity]) {
-    query.memory_bytes = parts.iter().map(|part| part.memory_bytes).reduce(u64::saturating_add);
+    query.memory_bytes =
+        parts.iter().map(|part| part.memory_bytes).chain(query.memory_bytes).reduce(u64::saturating_add);
     query.progress = parts.iter().filter_map(|part| part.progress).reduce(f64::min);
     let wait = parts.iter().find_map(|part| match part.wait() {
         query_activity::Wait::Nothing => None,

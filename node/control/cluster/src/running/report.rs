@@ -1,5 +1,6 @@
 //! What gateways ask each other, and their answers. Both are JSON, which a gateway of another release may read.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -10,6 +11,7 @@ use raftduck_wire::http::QueryInfo;
 use serde::{Deserialize, Serialize};
 
 use super::Running;
+use crate::advisory::AdvisoryLock;
 
 /// How long a store or a gateway may take to answer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
@@ -89,6 +91,7 @@ pub struct SessionInfo {
     pub(crate) caller: Option<u64>,
     /// Those that are open.
     pub(crate) transactions: Vec<TxnId>,
+    pub(crate) advisory_locks: BTreeSet<AdvisoryLock>,
     pub(crate) waits: Vec<LockWait>,
     /// The oldest first, each with the number that the stores know it by.
     pub(crate) queries: Vec<(u64, QueryInfo)>,
@@ -106,7 +109,7 @@ pub(crate) struct LockWait {
     pub holder: TxnId,
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Wanted {
     /// Rows or unique values, of this table if it is known.
@@ -115,7 +118,8 @@ pub(crate) enum Wanted {
     TableToWrite(TableId),
     /// To keep all other writers out of a table.
     WholeTable(TableId),
-    /// An advisory lock, or a name in the catalog.
+    Advisory(AdvisoryLock),
+    /// A name in the catalog, or all unique values of a table.
     Other,
 }
 
@@ -168,7 +172,7 @@ impl Running {
         let mut report = Report::default();
         for session in self.sessions() {
             report.owners.extend(session.transactions().into_iter().map(|txn| (txn, session.pid)));
-            if selection.includes(session.caller.number(), Some(session.pid)) {
+            if session.is_in(selection) {
                 report.sessions.extend(session.info());
             }
         }

@@ -1,5 +1,6 @@
 //! A session as others see it, and what they can do to it.
 
+use std::collections::BTreeSet;
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Weak};
 
@@ -12,8 +13,9 @@ use raftduck_wire::http::QueryInfo;
 use tokio_util::sync::CancellationToken;
 
 use super::Running;
-use super::report::{ACTIVE, IDLE, IN_FAILED_TRANSACTION, IN_TRANSACTION, LockWait, SessionInfo, moment};
+use super::report::{ACTIVE, IDLE, IN_FAILED_TRANSACTION, IN_TRANSACTION, LockWait, Selection, SessionInfo, moment};
 use super::statement::{Listing, RunningStatement};
+use crate::advisory::AdvisoryLock;
 use crate::keeper::{Party, State};
 
 /// What only the session itself knows. It is asked for this when somebody looks.
@@ -24,6 +26,8 @@ pub struct SessionStatus {
     /// The time of the BEGIN of its open transaction.
     pub transaction_began: Option<Timestamp>,
     pub has_failed: bool,
+    /// Those that it holds, by itself or by its transaction.
+    pub advisory_locks: BTreeSet<AdvisoryLock>,
 }
 
 /// It is listed until it is dropped. Its statements keep it alive.
@@ -165,6 +169,35 @@ impl ListedSession {
         self.work.lock().parties.iter().map(|party| party.id).collect()
     }
 
+    pub(super) fn is_in(&self, selection: Selection) -> bool {
+        selection.includes(self.caller.number(), Some(self.pid))
+    }
+
+    /// Its statements that read tables.
+    pub(super) fn queries(&self) -> Vec<QueryInfo> {
+        let statements = self.statements().into_iter().filter(|statement| statement.is_query());
+        statements.map(|statement| self.describe(&statement, &(self.status)())).collect()
+    }
+
+    fn describe(&self, statement: &RunningStatement, status: &SessionStatus) -> QueryInfo {
+        QueryInfo {
+            pid: Some(self.pid),
+            gateway: Some(self.running.name.clone()),
+            user_name: Some(self.user_name.clone()),
+            client_address: self.client_address(),
+            application: self.application(status),
+            ..statement.info()
+        }
+    }
+
+    fn client_address(&self) -> Option<String> {
+        self.peer.address.map(|address| address.to_string())
+    }
+
+    fn application(&self, status: &SessionStatus) -> Option<String> {
+        status.application.clone().or_else(|| self.peer.agent.as_deref().map(str::to_owned))
+    }
+
     /// None once it is terminated and does nothing, though its client may not have noticed.
     pub(super) fn info(&self) -> Option<SessionInfo> {
         let Work { statements, last, changed, parties, waits } = self.work.lock().clone();
@@ -173,24 +206,15 @@ impl ListedSession {
         if self.terminated.is_cancelled() && !is_active {
             return None;
         }
-        let SessionStatus { application, transaction_began, has_failed } = (self.status)();
-        let state = match transaction_began {
+        let status = (self.status)();
+        let state = match status.transaction_began {
             _ if is_active => ACTIVE,
             None => IDLE,
-            Some(_) if has_failed => IN_FAILED_TRANSACTION,
+            Some(_) if status.has_failed => IN_FAILED_TRANSACTION,
             Some(_) => IN_TRANSACTION,
         };
-        let application = application.or_else(|| self.peer.agent.as_deref().map(str::to_owned));
-        let client_address = self.peer.address.map(|address| address.to_string());
         let query = |statement: &Arc<RunningStatement>| {
-            let info = QueryInfo {
-                pid: Some(self.pid),
-                gateway: Some(self.running.name.clone()),
-                user_name: Some(self.user_name.clone()),
-                client_address: client_address.clone(),
-                application: application.clone(),
-                ..statement.info()
-            };
+            let info = QueryInfo { memory_bytes: statement.process_bytes(), ..self.describe(statement, &status) };
             (statement.number(), info)
         };
         let (queries, shown) = (statements.iter().map(query).collect(), statements.last().or(last.as_ref()));
@@ -199,18 +223,19 @@ impl ListedSession {
             gateway: self.running.name.clone(),
             protocol: Some(self.protocol.to_owned()),
             user_name: Some(self.user_name.clone()),
-            client_address,
+            client_address: self.client_address(),
             client_port: self.peer.port,
-            application,
+            application: self.application(&status),
             state: Some(state.to_owned()),
             began_at: Some(moment(self.began)),
-            transaction_began_at: transaction_began.or(statements.first().map(|first| first.began)).map(moment),
+            transaction_began_at: status.transaction_began.or(statements.first().map(|first| first.began)).map(moment),
             state_changed_at: Some(moment(changed.unwrap_or(self.began))),
             statement_began_at: shown.map(|statement| moment(statement.began)),
             query_id: shown.map(|statement| statement.id()),
             sql: shown.map(|statement| statement.sql.clone()),
             caller: self.caller.number(),
             transactions: parties.iter().filter(|party| !is_over(party)).map(|party| party.id).collect(),
+            advisory_locks: status.advisory_locks,
             waits,
             queries,
             ..SessionInfo::default()

@@ -68,6 +68,11 @@ impl RunningStatement {
         self.meter.number()
     }
 
+    /// The memory of its query processes on this gateway.
+    pub(super) fn process_bytes(&self) -> Option<u64> {
+        self.meter.process_bytes()
+    }
+
     pub(super) fn is_query(&self) -> bool {
         self.is_query.load(Ordering::Relaxed)
     }

@@ -42,6 +42,17 @@ async fn each_token_sees_and_ends_its_own_queries_only() {
     assert_eq!((count(Selection::All), running.count()), (1, 1));
 }
 
+#[test]
+fn the_gateways_own_list_has_only_the_statements_that_read() {
+    let running = Arc::new(Running::default());
+    let (own, other) = (open(&running, 1), open(&running, 2));
+    let _upload = own.begin(Some("upload".to_owned()), "UPLOAD t", Meter::default());
+    let _queries = (begin(&own, "own"), begin(&other, "other"));
+    let ids = Vec::from_iter(running.queries(Selection::Caller(Some(1))).into_iter().map(|query| query.id));
+    assert_eq!(ids, ["own"]);
+    assert_eq!(running.queries(Selection::All).len(), 2);
+}
+
 #[tokio::test]
 async fn cancelling_a_query_drops_its_result_even_if_the_client_does_not_read() {
     let running = Arc::new(Running::default());

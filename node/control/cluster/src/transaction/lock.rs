@@ -18,9 +18,11 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::{Savepoint, Transaction};
+use crate::advisory::AdvisoryLock;
 use crate::control::Control;
 use crate::keeper::State;
 use crate::keys::{KeyReader, transact_own};
+use crate::running::Wanted;
 use crate::wait::Wait;
 use crate::write_error::WriteError;
 
@@ -96,6 +98,9 @@ impl Transaction {
         let begin_wait = |statement| {
             let mut wait = Wait::new(statement, self.party(), deadline);
             wait.queue_for(partition, resource, request.claim.clone(), false);
+            if let Some(lock) = AdvisoryLock::of(name, &request.claim) {
+                wait.wanted = Wanted::Advisory(lock);
+            }
             wait
         };
         // Claims of values rarely meet, so they join the queue only once they have.
@@ -131,6 +136,14 @@ impl Transaction {
 
     pub fn lock_count(&self) -> usize {
         self.locks.lock().len()
+    }
+
+    /// Those that it holds.
+    pub fn advisory_locks(&self) -> Vec<AdvisoryLock> {
+        if self.state.borrow().has_ended() {
+            return Vec::new();
+        }
+        self.locks.lock().iter().filter_map(|(name, claim)| AdvisoryLock::of(name, claim.as_ref()?)).collect()
     }
 
     /// Gives a lock up before the transaction ends, or keeps only a weaker claim.

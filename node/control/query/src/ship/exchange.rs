@@ -67,6 +67,7 @@ impl Transfer<'_> {
             timeout_ms: u32::try_from(asked.time_left().as_millis()).unwrap_or(u32::MAX),
             memory_bytes: asked.call.bounds.memory.map_or(0, |memory| memory.0),
             profile: asked.call.meter.is_traced(),
+            statement: asked.call.meter.number(),
         };
         // All stores have to be ready before any of them sends rows.
         let (stores, opened): (Vec<StoreId>, Vec<_>) =

@@ -239,7 +239,7 @@ const TABLES: &[SystemTable] = &[
         "locks",
         Source::Activity(ActivityListing::Locks),
         "pid INTEGER, gateway, user_name, kind, table_id BIGINT, schema_name, table_name, mode, granted BOOLEAN, \
-         waiting_since TIMESTAMP, blocked_by INTEGER[]",
+         waiting_since TIMESTAMP, blocked_by INTEGER[], advisory_key",
     ),
     own(
         "statements",

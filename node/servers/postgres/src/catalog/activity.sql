@@ -8,11 +8,12 @@ CREATE VIEW pg_stat_activity (
     backend_start timestamptz = _pg_utc(began_at), xact_start timestamptz = _pg_utc(transaction_began_at),
     query_start timestamptz = _pg_utc(statement_began_at), state_change timestamptz = _pg_utc(state_changed_at),
     wait_event_type text = CASE
-        WHEN wait IN ('lock', 'row') THEN 'Lock' WHEN wait IS NOT NULL THEN 'IPC' WHEN state <> 'active' THEN 'Client'
+        WHEN wait IN ('lock', 'row', 'advisory') THEN 'Lock' WHEN wait IS NOT NULL THEN 'IPC'
+        WHEN state <> 'active' THEN 'Client'
     END,
     wait_event text = CASE
-        WHEN wait = 'lock' THEN 'relation' WHEN wait = 'row' THEN 'transactionid' WHEN wait = 'slot' THEN 'QuerySlot'
-        WHEN wait = 'memory' THEN 'QueryMemory' WHEN state <> 'active' THEN 'ClientRead'
+        WHEN wait = 'lock' THEN 'relation' WHEN wait = 'row' THEN 'transactionid' WHEN wait = 'advisory' THEN 'advisory'
+        WHEN wait = 'slot' THEN 'QuerySlot' WHEN wait = 'memory' THEN 'QueryMemory' WHEN state <> 'active' THEN 'ClientRead'
     END,
     state text = state, backend_xid oid = NULL, backend_xmin oid = NULL, query_id int8 = NULL,
     query text = coalesce(sql, ''),
@@ -20,19 +21,25 @@ CREATE VIEW pg_stat_activity (
 ) FROM raftduck.sessions;
 
 -- As in PostgreSQL, a writer of rows has a lock on their table, and one on its own transaction, for which the next writer of
--- such a row waits. The writer's pid stands for that transaction.
+-- such a row waits. The writer's pid stands for that transaction. An advisory lock's two keys, or the halves of its one, are
+-- `classid` and `objid`.
 CREATE VIEW pg_locks (
-    locktype text = kind, database oid = if(kind = 'relation', 5, NULL), relation oid = _pg_table_oid(table_id),
-    page int4 = NULL, tuple int2 = NULL, virtualxid text, transactionid oid = writer, classid oid = NULL,
-    objid oid = NULL, objsubid int2 = NULL, virtualtransaction text = pid || '/0', pid int4 = pid, mode text = mode,
+    locktype text = kind, database oid = if(kind = 'transactionid', NULL, 5), relation oid = _pg_table_oid(table_id),
+    page int4 = NULL, tuple int2 = NULL, virtualxid text, transactionid oid = writer,
+    classid oid = if(key2 IS NULL, key1::int8 >> 32, key1)::int8 & 4294967295,
+    objid oid = coalesce(key2, key1)::int8 & 4294967295,
+    objsubid int2 = CASE WHEN key2 IS NOT NULL THEN 2 WHEN key1 IS NOT NULL THEN 1 END,
+    virtualtransaction text = pid || '/0', pid int4 = pid, mode text = mode,
     granted bool = granted, fastpath bool, waitstart timestamptz = _pg_utc(waiting_since)
 ) FROM (
-    SELECT 'relation' AS kind, table_id, NULL AS writer, pid, mode, granted, waiting_since
-    FROM raftduck.locks WHERE kind = 'table' OR granted
+    SELECT if(advisory_key IS NULL, 'relation', 'advisory') AS kind, table_id, NULL AS writer, pid, mode, granted,
+        waiting_since, nullif(split_part(advisory_key, ', ', 1), '')::int8 AS key1,
+        nullif(split_part(advisory_key, ', ', 2), '')::int8 AS key2
+    FROM raftduck.locks WHERE kind <> 'row' OR granted
     UNION ALL
-    SELECT 'transactionid', NULL, writer, pid, 'ShareLock', false, waiting_since FROM _pg_row_waits
+    SELECT 'transactionid', NULL, writer, pid, 'ShareLock', false, waiting_since, NULL, NULL FROM _pg_row_waits
     UNION ALL
-    SELECT DISTINCT 'transactionid', NULL, writer, writer, 'ExclusiveLock', true, NULL
+    SELECT DISTINCT 'transactionid', NULL, writer, writer, 'ExclusiveLock', true, NULL, NULL, NULL
     FROM _pg_row_waits WHERE writer IS NOT NULL
 );
 
