@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use arrow::compute::concat_batches;
 use raftduck_duckdb::plain::PlainDuckDb;
-use raftduck_model::limits::STATEMENT_TIME;
+use raftduck_model::limits::INTERNAL_TIME;
 use raftduck_terminal::{TextTable, encode_ipc};
 use raftduck_wire::client::{ClientConfig, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
@@ -53,8 +53,8 @@ pub(crate) async fn run(bench: &Bench<'_>, target: &Target, plain: &PlainDuckDb)
     print_goal(ratio <= 2.0, "half of one DuckDB's rate")?;
     print_memory(target)?;
 
-    let client = target.client(ClientConfig { attempt_timeout: STATEMENT_TIME, ..ClientConfig::default() })?;
-    let request = SqlRequest { timeout_ms: Some(STATEMENT_TIME.as_millis() as u64), ..SqlRequest::new(UPDATE) };
+    let client = target.client(ClientConfig { attempt_timeout: INTERNAL_TIME, ..ClientConfig::default() })?;
+    let request = SqlRequest { timeout_ms: Some(INTERNAL_TIME.as_millis() as u64), ..SqlRequest::new(UPDATE) };
     let began = Instant::now();
     client.insert_sql(&request, None).await.context(UPDATE)?;
     let ratio = print_times("UPDATE of all rows", began.elapsed(), timed(plain, UPDATE)?)?;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use raftduck_model::limits::STATEMENT_TIME;
+use raftduck_model::limits::INTERNAL_TIME;
 use raftduck_terminal::TextTable;
 use raftduck_wire::client::{Client, ClientConfig};
 use raftduck_wire::http::{SqlRequest, media};
@@ -20,7 +20,7 @@ const STATEMENT_ROWS: u64 = 500_000;
 const RUNS: u64 = 5;
 
 pub(crate) async fn run(bench: &Bench<'_>, target: &Target) -> anyhow::Result<()> {
-    let client = target.client(ClientConfig { attempt_timeout: STATEMENT_TIME, ..ClientConfig::default() })?;
+    let client = target.client(ClientConfig { attempt_timeout: INTERNAL_TIME, ..ClientConfig::default() })?;
     let rows = bench.options.rows;
     print_line!("rollup: {rows} samples of {SENSORS} sensors over 30 days, by sensor and hour");
     let insert = |from: u64, to: u64| {
@@ -72,7 +72,7 @@ async fn compare(client: &Client, name: &str, change: &dyn Fn(u64) -> String) ->
 }
 
 async fn timed(client: &Client, sql: &str) -> anyhow::Result<(bytes::Bytes, Duration)> {
-    let request = SqlRequest { timeout_ms: Some(STATEMENT_TIME.as_millis() as u64), ..SqlRequest::new(sql) };
+    let request = SqlRequest { timeout_ms: Some(INTERNAL_TIME.as_millis() as u64), ..SqlRequest::new(sql) };
     let (format, began) = (if sql.starts_with("SELECT") { media::ARROW } else { media::JSON }, Instant::now());
     Ok((client.bytes(&request, format).await.with_context(|| sql.to_owned())?, began.elapsed()))
 }

@@ -11,7 +11,7 @@ use anyhow::{Context, ensure};
 use arrow::compute::concat_batches;
 use jiff::Timestamp;
 use raftduck_duckdb::plain::PlainDuckDb;
-use raftduck_model::limits::STATEMENT_TIME;
+use raftduck_model::limits::INTERNAL_TIME;
 use raftduck_terminal::{TextTable, encode_ipc};
 use raftduck_wire::client::{Client, ClientConfig, Rows, RowsOptions};
 use raftduck_wire::http::{SqlRequest, media};
@@ -38,7 +38,7 @@ struct Storage<'a> {
 }
 
 pub(crate) async fn run(bench: &Bench<'_>, target: &Target, plain: &PlainDuckDb) -> anyhow::Result<()> {
-    let client = target.client(ClientConfig { attempt_timeout: STATEMENT_TIME, ..ClientConfig::default() })?;
+    let client = target.client(ClientConfig { attempt_timeout: INTERNAL_TIME, ..ClientConfig::default() })?;
     let storage = Storage { bench, client, plain };
     storage.large(target).await?;
     // This needs files without free space.
@@ -138,7 +138,7 @@ impl Storage<'_> {
 
     async fn time(&self, sql: String) -> anyhow::Result<Duration> {
         let (request, began) = (
-            SqlRequest { timeout_ms: Some(STATEMENT_TIME.as_millis() as u64), ..SqlRequest::new(&sql) },
+            SqlRequest { timeout_ms: Some(INTERNAL_TIME.as_millis() as u64), ..SqlRequest::new(&sql) },
             Instant::now(),
         );
         self.client.bytes(&request, media::JSON).await.context(sql)?;

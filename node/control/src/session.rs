@@ -31,6 +31,7 @@ mod batch;
 mod commands;
 mod commit;
 mod detached;
+mod given_time;
 mod held;
 mod keys;
 mod legacy;
@@ -123,6 +124,7 @@ impl Session {
         statement: &'a Statement,
         declared: &'a [Option<String>],
     ) -> BoxFuture<'a, Result<Description, Problem>> {
+        let given = self.given_time(&Options::default());
         let described = self.or_fail(async move {
             if let StatementKind::Session(command) = &statement.kind {
                 return Ok(Description {
@@ -141,7 +143,7 @@ impl Session {
         });
         // A client does not run a statement that fails here, so nothing else would log it.
         let log = move |problem: &Problem| self.log(statement.tag(), statement.original()).end(Err(problem));
-        Box::pin(async move { described.await.inspect_err(log) })
+        Box::pin(async move { described.await.map_err(|problem| self.name_timeout(problem, given)).inspect_err(log) })
     }
 
     /// Runs a statement. Dropping the future or the result ends a query, but not a write.
@@ -152,12 +154,11 @@ impl Session {
         options: Options,
     ) -> BoxFuture<'a, Result<StatementOutcome, Problem>> {
         Box::pin(async move {
-            let (arrived, timeout) = (options.meter.arrived(), self.0.state.lock().settings().statement_timeout());
+            let given = self.given_time(&options);
             let outcome = self.or_fail(self.run(statement, params, options)).await;
+            let outcome = outcome.map_err(|problem| self.name_timeout(problem, given));
             self.settle_changes().await;
-            // A short timeout also ends calls to healthy leaders.
-            let is_late = || timeout.is_some_and(|timeout| arrived.elapsed() >= timeout);
-            outcome.map_err(|it| if it.code() == Code::NoLeader && is_late() { it.with_sqlstate("57014") } else { it })
+            outcome
         })
     }
 
@@ -225,7 +226,10 @@ impl Session {
 
     /// Every statement for the database passes here.
     fn request(&self, statement: &Statement, params: Params, options: &Options) -> Result<StatementRequest, Problem> {
-        self.require(if statement.advances_sequences() { Role::Write } else { statement.required_role() })?;
+        self.require_to_run(statement)?;
+        if statement.advances_sequences() {
+            self.require(Role::Write)?;
+        }
         if let Some(ParsedStatement::Select { explain: Some(_), .. } | ParsedStatement::ExplainWrite(_)) =
             statement.head().map(Arc::as_ref)
             && self.0.bearer.scope.is_some()
@@ -263,6 +267,13 @@ impl Session {
     pub(crate) fn require(&self, role: Role) -> Result<(), Problem> {
         let bearer = self.bearer();
         self.admit(role, if bearer.has_tables() { Ok(()) } else { bearer.check_unlimited(Role::Read, "use tables") })
+    }
+
+    /// The same for a statement. EXPLAIN needs the role of its write, but a read-only transaction allows it.
+    fn require_to_run(&self, statement: &Statement) -> Result<(), Problem> {
+        let role = statement.required_role();
+        self.require(if statement.is_read_only() { Role::Read } else { role })?;
+        self.bearer().role.require(role)
     }
 
     /// The same for keys and queues.

@@ -62,7 +62,7 @@ pub enum WriteError {
     #[error("the statement was ended by KILL TRANSACTION")]
     Killed,
     /// All rows of a request are written, or none.
-    #[error("no quorum confirmed the commit in time: all rows are written, or none")]
+    #[error("the time was up before the commit was confirmed: all rows are written, or none")]
     CommitUnknown {
         /// The key under which the request can be repeated.
         key: String,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use raftduck_cluster::view::ClusterView;
 use raftduck_model::catalog::{QualifiedName, SchemaName};
+use raftduck_model::ident::quote;
 use raftduck_model::meta::Meta;
 use raftduck_model::table::HIDDEN_COLUMNS;
 use raftduck_model::{Column, ColumnType, Table, TableId};
@@ -18,12 +19,14 @@ use raftduck_sql::{StatementInfo, Tree};
 pub(crate) const EXPOSED: u32 = TableId::FIRST_STAND_IN.0;
 /// A second flag for the source of a view, since a statement may change that table too.
 const VIEW_SOURCE: u32 = 1 << 29;
+/// The name of such a table, before the ordinary id.
+const NAME_PREFIX: &str = "rows to change ";
 
 /// Adds such a table to the cluster's catalog. Returns both.
 pub fn expose(view: &ClusterView, table: &Table) -> (ClusterView, Table) {
     let mut meta = view.meta.as_ref().clone();
     // Facts about a query are cached by its text, so statements about different tables need different texts.
-    let name = format!("rows to change {}", table.id.0);
+    let name = format!("{NAME_PREFIX}{}", table.id.0);
     let mut exposed =
         with_hidden_columns(table, TableId(table.id.0 | EXPOSED), QualifiedName::new(SchemaName::MAIN, name));
     // A user table may have this name.
@@ -32,6 +35,21 @@ pub fn expose(view: &ClusterView, table: &Table) -> (ClusterView, Table) {
     }
     meta.tables.insert(exposed.id, exposed.clone());
     (ClusterView { meta: Arc::new(meta), ..view.clone() }, exposed)
+}
+
+/// Gives such tables their ordinary names in a line of a plan.
+pub(crate) fn with_table_names(line: &str, catalog: &Meta) -> String {
+    let mut parts = line.split(NAME_PREFIX);
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |shown, part| {
+        let (id, rest) = part.split_at(part.find(|it: char| !it.is_ascii_digit()).unwrap_or(part.len()));
+        let table = id.parse().ok().and_then(|id| catalog.tables.get(&TableId(id)));
+        match (table, shown.strip_suffix('"').zip(rest.strip_prefix('"'))) {
+            (Some(table), Some((before, after))) => format!("{before}{}{after}", quote(&table.name)),
+            (Some(table), None) => format!("{shown}{}{rest}", table.name),
+            (None, _) => format!("{shown}{NAME_PREFIX}{part}"),
+        }
+    })
 }
 
 pub(crate) fn view_source_id(table: TableId) -> TableId {
@@ -92,6 +110,14 @@ pub(crate) fn remove_from_candidates(message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plan_names_the_table_that_is_changed() {
+        let view = crate::testkit::view(&[]);
+        let name = expose(&view, &crate::testkit::table()).1.name;
+        let line = format!("ships {name}: SELECT k FROM {} WHERE name = '{name}0'", quote(&name));
+        assert_eq!(with_table_names(&line, &view.meta), format!("ships t: SELECT k FROM t WHERE name = '{name}0'"));
+    }
 
     #[test]
     fn no_hidden_column_is_suggested() {

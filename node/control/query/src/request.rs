@@ -201,7 +201,7 @@ impl StatementRequest {
         let head = statement.head().ok_or_else(|| {
             StatementError::refused(format!("{} is not supported here", statement.tag()), "send it in a script")
         })?;
-        let (timeout, time_limit) = timeout_of(options, &call);
+        let (timeout, time_limit) = timeout_of(options.timeout, &call.settings, call.bounds.time);
         if options.max_rows == Some(0) {
             return Err(StatementError::Request("max_rows must be at least 1; LIMIT 0 gives the columns alone".into()));
         }
@@ -317,12 +317,12 @@ impl StatementRequest {
 }
 
 /// The time that a statement gets, and what sets it.
-fn timeout_of(options: &Options, call: &RequestContext) -> (Duration, TimeLimit) {
-    let wanted = match options.timeout {
+pub fn timeout_of(requested: Option<Duration>, settings: &Settings, quota: Option<Duration>) -> (Duration, TimeLimit) {
+    let wanted = match requested {
         Some(timeout) => (allowed_time(timeout), TimeLimit::Request),
-        None => (call.settings.statement_timeout().unwrap_or(Options::USUAL_TIMEOUT), TimeLimit::Setting),
+        None => (settings.statement_timeout().unwrap_or(Options::USUAL_TIMEOUT), TimeLimit::Setting),
     };
-    call.bounds.time.filter(|most| *most <= wanted.0).map_or(wanted, |most| (most, TimeLimit::Quota))
+    quota.filter(|most| *most <= wanted.0).map_or(wanted, |most| (most, TimeLimit::Quota))
 }
 
 #[cfg(test)]
@@ -330,7 +330,6 @@ mod tests {
     use raftduck_model::limits::STATEMENT_TIME;
 
     use super::*;
-    use crate::testkit;
 
     #[test]
     fn a_request_overrides_the_setting_and_a_quota_caps_both() {
@@ -343,12 +342,11 @@ mod tests {
             (Some(0), None, Some(2), (hours(2), TimeLimit::Quota)),
             (None, Some("0"), Some(2), (hours(2), TimeLimit::Quota)),
         ] {
-            let mut call = testkit::call();
-            call.bounds.time = quota.map(hours);
+            let mut settings = Settings::default();
             if let Some(setting) = setting {
-                Arc::make_mut(&mut call.settings).set("statement_timeout", setting).unwrap();
+                settings.set("statement_timeout", setting).unwrap();
             }
-            assert_eq!(timeout_of(&Options { timeout: request.map(hours), ..Options::default() }, &call), expected);
+            assert_eq!(timeout_of(request.map(hours), &settings, quota.map(hours)), expected);
         }
     }
 }

@@ -11,6 +11,7 @@ use raftduck_duckdb::{ProcessAnswer, ProcessError, ProcessLimits, QueryProcess, 
 use raftduck_model::{Column, Feature, PartitionId, StoreId, Table, TableId};
 use raftduck_request::answer::{Answer, Coverage, ResultError, ResultItem, ResultStream};
 use raftduck_request::meter::Stage;
+use raftduck_rows::batch::value_bytes;
 use raftduck_sql::token::shape;
 use raftduck_sql::{
     Cut, Destination, GroupEstimate, Merge, Shipment, SplitContext, StorePartitions, Tree, cut, unsplit_reason,
@@ -215,34 +216,42 @@ impl Execution<'_> {
         Ok(LeasedProcess { process, turn, limits })
     }
 
-    /// Runs the statement, and returns once its first rows have arrived.
+    /// Runs the statement, and returns once its first rows have arrived and its turn lets them go.
     async fn answer(self, leased: LeasedProcess, coverage: Coverage) -> Result<Answer, StatementError> {
         let asked = self.asked;
         let LeasedProcess { process, turn, limits } = leased;
         let mut running = process.run().await.map_err(|error| asked.process_error(error))?;
-        let first = match running.next().await.map_err(|error| asked.process_error(error))? {
-            Some(rows) => ResultItem::Rows(rows),
-            None => ResultItem::End { truncated: running.truncated() },
-        };
         let (schema, waiters) = (running.schema.clone(), turn.memory.waiters());
-        let state =
-            (Some(first), running, turn, self.statements.process_pool.clone(), limits, asked.call.meter.clone());
-        let pieces: ResultStream = stream::unfold(Some(state), move |state| async move {
-            let (first, mut running, turn, process_pool, limits, meter) = state?;
-            let next = match first {
-                Some(piece) => Ok(piece),
-                None => next(&mut running).await,
+        let (process_pool, meter) = (self.statements.process_pool.clone(), asked.call.meter.clone());
+        let finish = move |running: ProcessAnswer| {
+            meter.set_profile(running.profile());
+            process_pool.keep(running, limits);
+        };
+        let (mut first, mut bytes) = (Vec::new(), 0);
+        loop {
+            let Some(rows) = running.next().await.map_err(|error| asked.process_error(error))? else {
+                first.push(Ok(ResultItem::End { truncated: running.truncated() }));
+                finish(running);
+                return Ok(Answer { schema, coverage, pieces: stream::iter(first).boxed() });
             };
+            bytes += value_bytes(&rows);
+            first.push(Ok(ResultItem::Rows(rows)));
+            if !turn.holds_back(bytes).await {
+                break;
+            }
+        }
+        let rest = stream::unfold(Some((running, turn, finish)), |state| async move {
+            let (mut running, turn, finish) = state?;
+            let next = next(&mut running).await;
             if matches!(next, Ok(ResultItem::Rows(_))) {
-                return Some((next, Some((None, running, turn, process_pool, limits, meter))));
+                return Some((next, Some((running, turn, finish))));
             }
             if next.is_ok() {
-                meter.set_profile(running.profile());
-                process_pool.keep(running, limits);
+                finish(running);
             }
             Some((next, None))
-        })
-        .boxed();
+        });
+        let pieces: ResultStream = stream::iter(first).chain(rest).boxed();
         let (turns, caller) = (self.statements.process_turns.regular.clone(), asked.call.caller.number());
         let pieces = end_if_unread(pieces, move || turns.crowd(caller).max(waiters()));
         Ok(Answer { schema, coverage, pieces })

@@ -28,12 +28,14 @@ impl Session {
         runs: Vec<Vec<Param>>,
         options: Options,
     ) -> BoxFuture<'a, Result<BatchOutcome, Problem>> {
-        Box::pin(self.or_fail(async move {
+        let given = self.given_time(&options);
+        let done = self.or_fail(async move {
             self.confirm_rights().await?;
             let asked = self.join(self.request(statement, Params::default(), &options)?).await?;
             let (session, statement) = (self.clone(), statement.clone());
             self.to_end(async move { session.run_batch(&statement, &asked, &runs).await }).await
-        }))
+        });
+        Box::pin(async move { done.await.map_err(|problem| self.name_timeout(problem, given)) })
     }
 
     async fn run_batch(

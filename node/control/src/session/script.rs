@@ -124,8 +124,7 @@ impl Session {
     /// Refuses what can be refused before anything has run.
     fn parse_script(&self, texts: &[(usize, &str)]) -> Result<Vec<Statement>, Problem> {
         let parse = |(number, (offset, text)): (usize, &(usize, &str))| {
-            let statement =
-                Statement::parse(text).and_then(|parsed| self.require(parsed.required_role()).map(|()| parsed));
+            let statement = Statement::parse(text).and_then(|parsed| self.require_to_run(&parsed).map(|()| parsed));
             statement.map_err(|problem| located(problem, number, *offset))
         };
         let script: Vec<_> = (1..).zip(texts).map(parse).collect::<Result<_, _>>()?;

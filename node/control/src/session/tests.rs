@@ -1,25 +1,34 @@
 use bytes::Bytes;
+use raftduck_cluster::control::Control;
 use raftduck_cluster::keys::KeyTransaction;
 use raftduck_cluster::route::testkit::{Cluster, cluster};
-use raftduck_cluster::testkit::{column, table};
+use raftduck_cluster::testkit::{column, control_with, partition, seen, store, table};
+use raftduck_cluster::view::{GroupView, Leader};
 use raftduck_jobs::{Call, JobId};
-use raftduck_model::ColumnType;
 use raftduck_model::kv::{self, Change, Expiry};
+use raftduck_model::{ColumnType, GroupId};
 use raftduck_request::answer::{record_batch, string_array};
 use raftduck_request::caller::Auth;
 use raftduck_wire::http::{Consistency, JobState, STATEMENTS};
+use raftduck_wire::proto::store::Role as RaftRole;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
 
 /// A session of the token `token` with these rights, in a cluster with the table `t`.
 async fn session(rights: &str) -> (Cluster, Session) {
-    let (cluster, file) = (cluster().await, tempfile::NamedTempFile::new().unwrap());
+    let cluster = cluster().await;
     cluster.tell(&table(vec![column("k", ColumnType::Varchar)]));
+    let session = session_of(cluster.control(), rights);
+    (cluster, session)
+}
+
+fn session_of(control: Control, rights: &str) -> Session {
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), format!("token {rights}\n")).unwrap();
     let auth = Auth::load(None, Some(file.path())).unwrap();
-    let gateway = Gateway::new(cluster.control().into(), auth, CancellationToken::new());
-    (cluster, gateway.session(gateway.auth.bearer(Some(b"token")).unwrap(), "test", DatabaseName::Own).unwrap())
+    let gateway = Gateway::new(control.into(), auth, CancellationToken::new());
+    gateway.session(gateway.auth.bearer(Some(b"token")).unwrap(), "test", DatabaseName::Own).unwrap()
 }
 
 /// Returns the SQLSTATE of an error.
@@ -39,6 +48,7 @@ async fn a_token_without_the_right_cannot_write() {
             "INSERT INTO t FROM t",
             "UPDATE t SET k = 'b'",
             "DELETE FROM t",
+            "EXPLAIN DELETE FROM t",
             "DROP TABLE t",
             "CREATE TABLE u AS FROM t",
         ] {
@@ -48,6 +58,26 @@ async fn a_token_without_the_right_cannot_write() {
         let written = session.write(&table(vec![column("k", ColumnType::Varchar)]), rows).await;
         assert_eq!(written.unwrap_err().code(), Code::Forbidden);
         assert_eq!(cluster.truth.lock().rows(), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_timeout_blames_a_missing_majority_only_if_one_is_missing() {
+    for (follower, code) in [(Some(RaftRole::Follower), Code::StatementTimeout), (None, Code::NoLeader)] {
+        let mut view = seen([Some(RaftRole::Leader), follower, None]);
+        Arc::make_mut(&mut view.meta).replicas = partition(1).replicas;
+        view.leaders.insert(GroupId::META, Leader { store: store(1), term: 1, ready: true });
+        for reported in view.stores.values_mut() {
+            reported.groups.insert(GroupId::META, GroupView { role: RaftRole::Follower, ..GroupView::default() });
+        }
+        // None of these stores ever answers.
+        let session = session_of(control_with(view), "write");
+        run(&session, "SET statement_timeout = '3ms'").await.unwrap();
+        let insert = Statement::parse("INSERT INTO t VALUES ('a')").unwrap();
+        let problem = session.execute(&insert, Params::default(), Options::default()).await.err().unwrap();
+        assert_eq!((problem.code(), problem.sqlstate()), (code, "57014"), "{problem:?}");
+        assert!(problem.to_string().starts_with("the statement was given up after 3 ms"), "{problem:?}");
+        assert_eq!(format!("{problem:?}").contains("majority"), follower.is_none(), "{problem:?}");
     }
 }
 

@@ -30,6 +30,18 @@ async fn explain_neither_waits_for_a_lock_nor_takes_one() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn explain_works_in_a_read_only_transaction_and_names_the_table() -> Result<()> {
+    let cluster = start().await?;
+    let client = connect(&cluster).await?;
+    client.batch_execute(CREATE).await?;
+    client.batch_execute("BEGIN READ ONLY").await?;
+    let plan = lines(&client, "EXPLAIN UPDATE t SET v = 0").await?;
+    ensure!(plan.iter().any(|line| line.ends_with("runs it whole over t")), "{plan:?}");
+    ensure!(!plan.concat().contains("rows to change"), "{plan:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn explain_analyze_writes_once_and_within_the_transaction() -> Result<()> {
     let cluster = start().await?;
     let client = connect(&cluster).await?;

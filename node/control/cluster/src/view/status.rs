@@ -12,6 +12,11 @@ pub fn partitions_with_leader(view: &ClusterView) -> usize {
     view.meta.all_partitions().filter(|partition| leader(view, partition.id.group()).is_some()).count()
 }
 
+/// Whether the meta group and all partitions have such a leader.
+pub fn has_all_leaders(view: &ClusterView) -> bool {
+    view.meta.groups().all(|group| leader(view, group).is_some())
+}
+
 /// The group's leader, if it reports that it accepts writes and a majority of the group's voters is connected.
 ///
 /// Without a majority, [`ClusterView::leader`] may still return a leader: followers keep naming a leader that is down,

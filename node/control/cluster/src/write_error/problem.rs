@@ -160,7 +160,7 @@ fn outcomes(error: &AppendError) -> Vec<WriteOutcome> {
     let mut groups: BTreeMap<(WriteState, Option<String>), Vec<u32>> = BTreeMap::new();
     for (partition, failure) in &error.failed {
         let (state, detail) = match failure {
-            Failure::Unknown => (WriteState::Unknown, "no quorum responded in time".to_owned()),
+            Failure::Unknown => (WriteState::Unknown, "it was not confirmed in time".to_owned()),
             Failure::Final(reason) => (WriteState::Refused, reason.to_string()),
             Failure::NotWritten(reason) => (WriteState::NotWritten, reason.to_string()),
         };

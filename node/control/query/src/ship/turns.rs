@@ -5,14 +5,32 @@ use raftduck_duckdb::ProcessMemory;
 use raftduck_duckdb::lanes::{Slot, Ticket};
 use raftduck_request::meter::Stage;
 use tokio::time::timeout_at;
+use tokio_util::sync::CancellationToken;
 
 use crate::remote::StoreRefusal;
 use crate::{Execution, StatementError};
+
+/// A statement whose result has more bytes cannot end in an express lane.
+const EXPRESS_BYTES: usize = 1 << 20;
 
 /// The right to use a query process.
 pub(super) struct Turn {
     pub memory: ProcessMemory,
     _slot: Slot,
+    /// Only in a turn that may expire. It is cancelled once the turn has become a regular one.
+    promoted: Option<CancellationToken>,
+}
+
+impl Turn {
+    /// Whether a statement has to keep the rows that it has, and read on: it could not give way once its reader has
+    /// some. With too many, it waits here for a regular slot, or until its attempt is dropped.
+    pub(super) async fn holds_back(&self, bytes: usize) -> bool {
+        let Some(promoted) = &self.promoted else { return false };
+        if bytes > EXPRESS_BYTES {
+            promoted.cancelled().await;
+        }
+        !promoted.is_cancelled()
+    }
 }
 
 impl Execution<'_> {
@@ -22,27 +40,36 @@ impl Execution<'_> {
         F: Future<Output = Result<T, StoreRefusal>>,
     {
         let (shares, mut ticket) = (&self.control.process_shares, self.ticket());
-        let (slot, error) = loop {
+        let slot = loop {
             let slot = self.wait_for_slot(&mut ticket).await?;
-            let turn = self.turn(slot.clone());
+            let promoted = CancellationToken::new();
+            let turn = Turn { promoted: slot.expires().map(|_| promoted.clone()), ..self.turn(slot.clone()) };
             let could_have_more = shares.has_more_than(&turn.memory, self.asked.call.bounds.memory.map(|own| own.0));
+            let may_go_on = async {
+                let is_regular = ticket.promote(&slot).await;
+                if is_regular {
+                    promoted.cancel();
+                }
+                is_regular
+            };
             let outcome = tokio::select! {
                 biased;
                 outcome = attempt(turn) => outcome,
-                false = ticket.promote(&slot) => continue,
+                false = may_go_on => continue,
             };
             match outcome {
-                Err(StoreRefusal::Final(error @ StatementError::Killed(_))) if could_have_more => {
+                Err(StoreRefusal::Final(StatementError::Killed(_))) if could_have_more => {
                     if slot.expires().is_none() {
-                        break (slot, error);
+                        break slot;
                     }
                 }
                 outcome => return outcome,
             }
         };
         self.asked.call.meter.enter(Stage::Queue);
-        let memory = timeout_at(self.asked.deadline, shares.wait_for_large()).await.map_err(|_| error)?;
-        attempt(Turn { memory, _slot: slot }).await
+        let memory = timeout_at(self.asked.deadline, shares.wait_for_large()).await;
+        let memory = memory.map_err(|_| self.asked.timeout_error())?;
+        attempt(Turn { memory, _slot: slot, promoted: None }).await
     }
 
     /// A regular turn, if one is free now.
@@ -62,11 +89,60 @@ impl Execution<'_> {
 
     async fn wait_for_slot(self, ticket: &mut Ticket) -> Result<Slot, StatementError> {
         self.asked.call.meter.enter(Stage::Queue);
-        timeout_at(self.asked.deadline, ticket.slot()).await.ok().flatten().ok_or(StatementError::Busy)
+        let slot = timeout_at(self.asked.deadline, ticket.slot()).await;
+        slot.map_err(|_| self.asked.timeout_error())?.ok_or(StatementError::Busy)
     }
 
     fn turn(self, slot: Slot) -> Turn {
         let shares = &self.control.process_shares;
-        Turn { memory: if slot.expires().is_some() { shares.share() } else { shares.take() }, _slot: slot }
+        let memory = if slot.expires().is_some() { shares.share() } else { shares.take() };
+        Turn { memory, _slot: slot, promoted: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use raftduck_cluster::testkit::control_with;
+    use raftduck_duckdb::FairQueue;
+    use raftduck_duckdb::lanes::Lanes;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::testkit::{call, request};
+    use crate::{StatementRequest, Statements};
+
+    fn with_one_slot(express_slots: usize) -> Statements {
+        Statements { process_turns: Lanes::new(FairQueue::new(1, 0), express_slots), ..Statements::default() }
+    }
+
+    #[tokio::test]
+    async fn a_small_result_passes_in_an_express_lane_and_a_large_one_gives_way() {
+        let (control, asked) = (control_with(Default::default()), request("SELECT 1", call()));
+        let work = Execution { statements: &with_one_slot(1), control: &control, asked: &asked };
+        let (long, attempts) = (Cell::new(Some(work.free_turn().unwrap())), Cell::new(0));
+
+        let small = work.in_turn(|turn| async move { Ok(turn.holds_back(EXPRESS_BYTES).await) });
+        assert_eq!(small.await.ok(), Some(true));
+
+        let large = work.in_turn(|turn| {
+            attempts.set(attempts.get() + 1);
+            if attempts.get() == 2 {
+                drop(long.take());
+            }
+            async move { Ok(turn.holds_back(EXPRESS_BYTES + 1).await) }
+        });
+        assert_eq!(large.await.ok(), Some(false));
+        assert_eq!(attempts.get(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_statement_whose_time_runs_out_in_the_queue_has_timed_out() {
+        let control = control_with(Default::default());
+        let asked = StatementRequest { deadline: Instant::now(), ..request("SELECT 1", call()) };
+        let work = Execution { statements: &with_one_slot(0), control: &control, asked: &asked };
+        let _long = work.free_turn().unwrap();
+        assert!(matches!(work.any_turn().await, Err(StatementError::Timeout { .. })));
     }
 }

@@ -152,7 +152,6 @@ async fn of_change(work: Execution<'_>, head: &Change) -> Result<WritePlan, Stat
         }
         lines.extend(gateway_checks(&table, search.may_move_rows()));
     }
-    lines.push(format!("  the query reads {name} as {:?}, with the ids of its rows", search.exposed.name));
     let sql = search.query(None, false).await?;
     let asked = search.request_for(&sql, None);
     lines.extend(query_plan(Execution { asked: &asked, ..work }, search.view_now(), &sql).await?);

@@ -83,7 +83,7 @@ fn a_failed_write_lists_every_partition_once_with_the_worst_first() {
     let failed = [(7, full.clone()), (1, full.clone()), (4, Failure::Unknown), (5, full)];
     let outcomes = serde_json::to_value(&write_error(&[3, 2], &[5], &failed).body().outcomes).unwrap();
     let expected = serde_json::json!([
-        {"outcome": "unknown", "detail": "no quorum responded in time", "partitions": [4]},
+        {"outcome": "unknown", "detail": "it was not confirmed in time", "partitions": [4]},
         {"outcome": "partly_written", "detail": "85 %", "partitions": [5]},
         {"outcome": "refused", "detail": "85 %", "partitions": [1, 7]},
         {"outcome": "written", "partitions": [3, 2]},

@@ -8,14 +8,18 @@ use raftduck_request::meter::StoreTrace;
 
 use super::{INDENT, Row, by_stores, operators, table};
 use crate::error::internal;
+use crate::hidden_columns::with_table_names;
 use crate::select::coverage;
 use crate::{Execution, StatementError};
 
 impl Execution<'_> {
     /// The plan, with one line in each row.
     pub fn planned_write(self, plan: &[String]) -> Result<Answer, StatementError> {
-        let rows = record_batch(vec![("plan", string_array(plan))]).map_err(internal)?;
-        Ok(Answer::of(rows, coverage(&self.control.view()), self.asked.max_rows))
+        let view = self.control.view();
+        let visible = self.asked.call.visible_catalog(&view.meta);
+        let lines = plan.iter().map(|line| with_table_names(line, &visible));
+        let rows = record_batch(vec![("plan", string_array(lines))]).map_err(internal)?;
+        Ok(Answer::of(rows, coverage(&view), self.asked.max_rows))
     }
 
     /// The plan of a write that has just ended, and the answers that its meter has traced. These are apart from the
@@ -42,6 +46,10 @@ impl Execution<'_> {
         if !on_gateway.is_empty() {
             rows.push(Row { text: "on the gateway".to_owned(), ..Row::default() });
             rows.extend(on_gateway);
+        }
+        let visible = self.asked.call.visible_catalog(&view.meta);
+        for row in &mut rows {
+            row.text = with_table_names(&row.text, &visible);
         }
         let sent: Duration = traced.iter().map(|(.., end)| *end).max().unwrap_or_default();
         let (start, time) = (Some(sent), Some(meter.elapsed().saturating_sub(sent)));
