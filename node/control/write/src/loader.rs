@@ -61,6 +61,8 @@ impl Loader for LoadService {
         let table = Arc::new(Table::from_json(&table).map_err(aborted)?);
         let deadline = Instant::now() + Duration::from_millis(query.timeout_ms.into());
         let delegation = Delegation { writer: Writer { txn: txn.into(), epoch }, after: Stamp(after), planned_at };
+        let txn = delegation.writer.txn;
+        tracing::debug!(%txn, "a load begins");
         let delegate =
             Delegate::start(self.address.clone(), self.credential.clone(), delegation, table.clone(), deadline);
         let delegate = delegate.await.map_err(aborted)?;
@@ -73,8 +75,12 @@ impl Loader for LoadService {
         let mut piece = answer.next_piece(delegate.spread()).await?;
         loop {
             let Piece { spread, parts, end } = piece;
-            let write =
-                async { delegate.append(spread, parts).await.map_err(|error| Status::aborted(format!("{error:?}"))) };
+            let write = async {
+                let rows: u64 = parts.iter().map(|part| u64::from(part.rows)).sum();
+                delegate.append(spread, parts).await.map_err(|error| Status::aborted(format!("{error:?}")))?;
+                tracing::debug!(%txn, rows, "a load has written a piece");
+                Ok::<(), Status>(())
+            };
             if end.is_some() {
                 write.await?;
                 return Ok(Response::new(LoadResponse { end, stamp: delegate.stamp().0 }));

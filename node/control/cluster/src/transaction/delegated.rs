@@ -23,6 +23,8 @@ use crate::write_error::WriteError;
 
 /// How long a delegate waits for the partition map.
 const MAP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long it tries to write some parts. Its gateway may reach leaders that it does not, and a statement may have no limit.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a delegate has to know of the transaction.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +78,8 @@ pub struct Delegate {
     table: Arc<Table>,
     mode: Mutex<WriteMode>,
     deadline: Instant,
+    /// See [`APPEND_TIMEOUT`].
+    patience: Duration,
     _following: DropGuard,
 }
 
@@ -101,7 +105,7 @@ impl Delegate {
         let coordinator = Arc::new(Mutex::new(Coordinator::delegated(writer, after)));
         let router = Router::new(view, stores, metrics, Duration::ZERO).within(coordinator);
         let mode = WriteMode { if_current: true, renames: Some(table.renames), planned_at, ..WriteMode::default() };
-        Ok(Self { router, table, mode: Mutex::new(mode), deadline, _following: following })
+        Ok(Self { router, table, mode: Mutex::new(mode), deadline, patience: APPEND_TIMEOUT, _following: following })
     }
 
     /// The partitions for the next rows. Those without a partition key go to others each time.
@@ -120,7 +124,7 @@ impl Delegate {
         self.router.stamp()
     }
 
-    /// Writes the parts that were made for `spread`. It waits for room, but for no other transaction.
+    /// Writes the parts that were made for `spread`. It waits a while for room and leaders, but for no other transaction.
     pub async fn append(&self, spread: Spread, mut parts: Vec<Part>) -> Result<(), WriteError> {
         let stored = self.table.is_provisional().then(|| to_stored_version(&self.table, &mut parts)).transpose()?;
         parts.iter_mut().for_each(|part| part.key = KeyDigest(rand::random()));
@@ -128,7 +132,8 @@ impl Delegate {
         let mode = *self.mode.lock();
         let router = self.router.with(WriteMode { splits: spread.map.splits, ..mode });
         let (table, mut failed) = (stored.as_ref().unwrap_or(&self.table), AppendError::default());
-        for result in router.send_each(Some(table), parts, false, self.deadline).await {
+        let deadline = self.deadline.min(Instant::now() + self.patience);
+        for result in router.send_each(Some(table), parts, false, deadline).await {
             if let Err(failure) = result.written {
                 failed.add(result.partition, failure);
             }
@@ -141,5 +146,31 @@ impl Delegate {
             *self.mode.lock() = WriteMode { precedes_lock: true, ..WriteMode::default() };
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use raftduck_model::{ColumnType, PartitionId, limits};
+
+    use super::*;
+    use crate::route::Chunk;
+    use crate::testkit;
+
+    #[tokio::test]
+    async fn a_delegate_that_reaches_no_leader_does_not_wait_for_its_statements_deadline() {
+        let control = testkit::control_with(Default::default());
+        let delegate = Delegate {
+            router: control.router.clone(),
+            table: Arc::new(testkit::table(vec![testkit::column("k", ColumnType::BigInt)])),
+            mode: Mutex::default(),
+            deadline: Instant::now() + limits::STATEMENT_TIME,
+            patience: Duration::from_millis(10),
+            _following: CancellationToken::new().drop_guard(),
+        };
+        let chunk = Chunk { partition: PartitionId(1), ordinal: 0, count: 1, rows: 1, data: Bytes::new() };
+        let appended = delegate.append(delegate.spread(), vec![chunk.into()]).await;
+        assert!(matches!(appended, Err(WriteError::Unwritten(_))));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use futures::future::BoxFuture;
-use raftduck_cluster::catalog::{self, ChangeError};
+use raftduck_cluster::catalog::{self, CatalogStaleness, ChangeError};
 use raftduck_cluster::route::{AppendError, Failure, PermanentFailure};
 use raftduck_cluster::transaction::{Commit, CommitKey, Transaction};
 use raftduck_cluster::write_error::WriteError;
@@ -100,6 +100,7 @@ pub fn create<'a>(
         if let Some(answer) = insert.existing(head, &name, filling).await? {
             return Ok(answer);
         }
+        let start = work.asked.call.transaction.as_ref().map(|transaction| (transaction, transaction.savepoint()));
         let made = match work.asked.call.transaction {
             None if filling.is_atomic() => Box::pin(insert.make_atomically(head, &name)).await,
             _ => insert.make(head, &name, filling).await,
@@ -107,6 +108,11 @@ pub fn create<'a>(
         // Another request has taken the name, perhaps an attempt under the same key.
         let is_taken =
             matches!(&made, Err(StatementError::Change(ChangeError::Refused(MetaError::TableExists { .. }))));
+        let begins_again = made.as_ref().is_err_and(|error| error.staleness() == CatalogStaleness::Certain);
+        if let Some((transaction, start)) = start.filter(|_| is_taken || begins_again) {
+            // The statement may still succeed, and its transaction would then commit this attempt's table too.
+            transaction.roll_back_to(start, work.asked.deadline).await?;
+        }
         let found = if is_taken { insert.existing(head, &name, filling).await? } else { None };
         found.map_or(made, Ok)
     })
@@ -165,6 +171,7 @@ impl InsertSelect<'_> {
             self.work.authorize_owner(ObjectKind::Table, full, Access::check_drop)?;
             ddl::apply(self.work, vec![CatalogOp::Lock { table: full.clone() }], "LOCK TABLE").await?;
         }
+        let earlier = self.work.view_for(self.query);
         let (planned, name) = (Arc::new(self.new_table(head, full).await?), full.name.clone());
         let positions: Vec<usize> = (0..planned.columns.len()).collect();
         // The table gets its final name only when it has all rows. So if it has to be dropped, nobody else has written
@@ -183,7 +190,11 @@ impl InsertSelect<'_> {
         let written = match catalog::change(control, None, command, asked.deadline).await {
             Ok(MetaReply::Table { table }) => {
                 let table = Arc::new(Table { name: name.clone(), ..table });
-                filling.fill(self, table, &positions, rows).await
+                let checked = if rows.is_none() { self.check_columns(&earlier).await } else { Ok(()) };
+                match checked {
+                    Ok(()) => filling.fill(self, table, &positions, rows).await,
+                    Err(error) => Err(error),
+                }
             }
             Ok(_) => return Err(StatementError::Internal("the catalog did not return the new table".to_owned())),
             Err(error @ (ChangeError::Unsettled(_) | ChangeError::Unknown)) => Err(error.into()),

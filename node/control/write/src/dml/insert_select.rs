@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use futures::future::BoxFuture;
+use raftduck_cluster::view::ClusterView;
 use raftduck_formats::names::distinct;
 use raftduck_model::{Column, Table};
 use raftduck_query::error::internal;
@@ -60,9 +61,29 @@ impl InsertSelect<'_> {
     /// The names and types of the query's columns; none if DuckDB refuses the query.
     pub async fn columns(&self) -> Result<Option<Vec<(String, String)>>, StatementError> {
         let view = self.work.view_for(self.query);
+        self.columns_in(&view).await
+    }
+
+    async fn columns_in(&self, view: &ClusterView) -> Result<Option<Vec<(String, String)>>, StatementError> {
         let query = self.work.prepare(self.query, &view.meta).await;
         let query = query.map_err(|error| error.shifted(self.offset()))?;
         self.work.result_columns(query).await
+    }
+
+    /// Has the statement begin again if the query's columns are not those that it had `earlier`. Each run of the query
+    /// takes the newest catalog, while its columns go to the table's by their positions.
+    pub(super) fn check_columns<'b>(&'b self, earlier: &'b ClusterView) -> BoxFuture<'b, Result<(), StatementError>> {
+        Box::pin(async move {
+            let now = self.work.view_for(self.query);
+            if now.meta.catalog_version == earlier.meta.catalog_version {
+                return Ok(());
+            }
+            let assigned = self.columns_in(earlier).await?;
+            if self.columns_in(&now).await? == assigned {
+                return Ok(());
+            }
+            Err(StatementError::CatalogChanged("the query has other columns since the statement began".to_owned()))
+        })
     }
 
     /// Runs the query and converts its rows to the table's columns. `positions` has the table column of each query

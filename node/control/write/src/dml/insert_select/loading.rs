@@ -40,26 +40,31 @@ impl Sink for SpooledRows {
 impl InsertSelect<'_> {
     /// Runs the query, whose columns are those at `positions`, and writes its rows.
     pub(in crate::dml) async fn load(&self, load: &mut Load<'_>, positions: &[usize]) -> Result<(), StatementError> {
-        let table = load.table;
+        let (table, earlier) = (load.table, self.work.view_for(self.query));
         let needs_gateway = load.returning.is_wanted() || load.permit.is_restricted();
         let rows = if needs_gateway {
             self.typed_rows(table, positions).await
         } else {
             match self.find(table, positions).await {
                 Ok(Found::Delegable(query)) => {
+                    self.check_columns(&earlier).await?;
                     if self.delegate(load, &query).await? {
                         return Ok(());
                     }
+                    self.check_columns(&earlier).await?;
                     self.typed_rows(table, positions).await
                 }
                 Ok(Found::Rows(rows)) => Ok(rows),
                 Err(error) => Err(error),
             }
         };
-        match rows {
-            Err(StatementError::TooLarge { .. }) => self.load_large(load, positions).await,
-            rows => load.write(rows?, Extent::Whole).await,
+        if let Err(StatementError::TooLarge { .. }) = rows {
+            self.check_columns(&earlier).await?;
+            return self.load_large(load, positions).await;
         }
+        // The write may wait for long, and a catalog can be large.
+        drop(earlier);
+        load.write(rows?, Extent::Whole).await
     }
 
     /// Rows are written as they come, unless they replace others, or the query could find them.
