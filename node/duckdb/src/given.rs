@@ -5,10 +5,13 @@ use duckdb::Connection;
 use raftduck_model::Table;
 use raftduck_rows::{arrow_schema, batch};
 
-use crate::appendable;
 use crate::fault::Fault;
-use crate::sql::definition;
+use crate::insert::{FUNCTION, with_batches};
+use crate::sql::{definition, quoted};
 use crate::transaction;
+
+/// The size of the rows that are decoded for one INSERT.
+const INSERT_BYTES: usize = 4 << 20;
 
 /// A table that is sent with a query.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,14 +53,18 @@ pub(crate) fn append(
     database: Option<&str>,
     rows: &[Bytes],
 ) -> Result<(), Fault> {
-    let schema = arrow_schema::of_answer(table);
-    let mut appender = match database {
-        Some(database) => connection.appender_to_catalog_and_db(&table.name, database, "main")?,
-        None => connection.appender(&table.name)?,
-    };
-    for rows in rows {
+    let (schema, name) = (arrow_schema::of_answer(table), quoted(&table.name));
+    let target = database.map_or_else(|| name.to_string(), |database| format!("{database}.main.{name}"));
+    let insert = format!("INSERT INTO {target} FROM {FUNCTION}()");
+    let (mut batches, mut bytes) = (Vec::new(), 0);
+    for (left, rows) in (0..rows.len()).rev().zip(rows) {
         let rows = batch::decode(rows.clone(), &schema).map_err(|error| Fault::Storage(error.to_string()))?;
-        appendable::append(&mut appender, &rows)?;
+        bytes += batch::value_bytes(&rows);
+        batches.extend(Some(rows).filter(|rows| rows.num_rows() > 0));
+        if (left == 0 || bytes >= INSERT_BYTES) && !batches.is_empty() {
+            with_batches(&std::mem::take(&mut batches), || connection.execute(&insert, []))??;
+            bytes = 0;
+        }
     }
-    Ok(appender.flush()?)
+    Ok(())
 }

@@ -91,7 +91,8 @@ pub fn with_rows<T>(batch: &RecordBatch, run: impl FnOnce() -> duckdb::Result<T>
     with_batches(slice::from_ref(batch), run)
 }
 
-fn with_batches<T>(
+/// The same for several batches with one schema.
+pub(crate) fn with_batches<T>(
     batches: &[RecordBatch],
     run: impl FnOnce() -> duckdb::Result<T>,
 ) -> Result<duckdb::Result<T>, Fault> {

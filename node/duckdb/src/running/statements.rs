@@ -143,8 +143,7 @@ impl RunningQueries {
         if queries.iter().any(|query| query.ended.get() == Some(&EndReason::Memory)) {
             return true;
         }
-        let rank =
-            |query: &&Arc<Query>| query.statement.as_ref().map(|it| (it.can_rerun(), it.arrived));
+        let rank = |query: &&Arc<Query>| query.statement.as_ref().map(|it| (it.can_rerun(), it.arrived));
         let all_give_way = queries.iter().flat_map(|query| &query.statement).all(gives_way);
         let last = queries.iter().filter(|query| all_give_way && query.ended.get().is_none()).max_by_key(rank);
         last.inspect(|query| self.end(query, EndReason::Memory)).is_some()
