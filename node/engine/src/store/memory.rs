@@ -45,7 +45,7 @@ const MEMORY_USAGE: &str = "
 /// How often DuckDB is asked before memory counts as short. While it cleans up its eviction queues, for less than a
 /// millisecond, they seem to have fewer blocks.
 const USAGE_TRIES: usize = 2;
-/// Smaller transactions always have room. Asking DuckDB would take a millisecond.
+/// Smaller transactions always have room. Asking DuckDB would take longer than they do.
 const FEW_BYTES: u64 = 1 << 20;
 
 /// The memory that a column with new rows takes.
@@ -220,7 +220,8 @@ impl MemoryUsage {
 }
 
 pub(crate) fn memory_usage(connection: &Connection) -> Result<MemoryUsage, Fault> {
+    // Parsing and planning it takes four times as long as running it.
     let sql = format!("SELECT {MEMORY_USAGE} FROM duckdb_memory(), ({CACHED_BLOCKS})");
-    let (spilled, total, held, tables) = connection.query_row(&sql, [], |row| row.try_into())?;
+    let (spilled, total, held, tables) = connection.prepare_cached(&sql)?.query_row([], |row| row.try_into())?;
     Ok(MemoryUsage { spilled, total, held, tables })
 }

@@ -9,7 +9,7 @@ use raftduck_duckdb::Fault;
 
 use crate::store::options::StoreOptions;
 
-/// How often the limit is adapted while queries run. Measuring takes DuckDB a millisecond.
+/// How often the limit is adapted while queries run.
 pub(crate) const INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct MemoryLimit {
