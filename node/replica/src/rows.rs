@@ -265,8 +265,8 @@ pub struct Statement {
     pub accepts_later: bool,
     /// Whether the answer's end has the operators of its plan.
     pub is_profiled: bool,
-    /// Whether this store divides the answer's rows among others, and so reads them again.
-    pub is_divided: bool,
+    /// Whether this worker reads the answer's rows again, to divide them among others or to write them.
+    pub is_read_here: bool,
 }
 
 /// A running answer. Dropping it ends the statement.

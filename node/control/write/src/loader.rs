@@ -18,7 +18,7 @@ use raftduck_rows::batch;
 use raftduck_wire::credential::Credential;
 use raftduck_wire::proto::store::loader_server::Loader;
 use raftduck_wire::proto::store::query_frame::Frame;
-use raftduck_wire::proto::store::{LoadRequest, LoadResponse, QueryEnd, QueryFrame, query_error};
+use raftduck_wire::proto::store::{LoadRequest, LoadResponse, QueryEnd, QueryFrame, QueryRequest, query_error};
 use raftduck_wire::rpc;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -68,7 +68,7 @@ impl Loader for LoadService {
         let delegate = delegate.await.map_err(aborted)?;
 
         let mut store = rpc::store(&self.address, &self.credential).map_err(aborted)?;
-        let mut frames = store.query(query).await.map_err(aborted)?.into_inner();
+        let mut frames = store.query(QueryRequest { uncompressed: true, ..query }).await.map_err(aborted)?.into_inner();
         let Frame::Start(start) = next_frame(&mut frames).await? else { return Err(out_of_order()) };
         delegate.observe(Stamp(start.snapshot));
         let mut answer = Answer { frames, schema: batch::decode_schema(&start.schema).map_err(aborted)?, table };

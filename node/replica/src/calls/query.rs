@@ -86,7 +86,7 @@ async fn start(member: &Member, mut request: QueryRequest) -> Result<BoxStream<'
         table_snapshots: BTreeMap::new(),
         accepts_later: request.snapshot.is_none(),
         is_profiled: request.profile,
-        is_divided: request.deliver.is_some_and(|delivery| delivery.column.is_some()),
+        is_read_here: request.uncompressed || request.deliver.is_some_and(|delivery| delivery.column.is_some()),
     };
     let ids: Vec<TableId> = tables.iter().map(|table| table.id).collect();
     let (stamp, own) =

@@ -259,7 +259,7 @@ mod tests {
             table_snapshots: BTreeMap::new(),
             accepts_later: true,
             is_profiled: false,
-            is_divided: false,
+            is_read_here: false,
         }
     }
 

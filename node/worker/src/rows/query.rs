@@ -56,7 +56,7 @@ pub(crate) async fn query(
         return Ok(answer);
     }
     let held = statement.partitions.len();
-    let encode: Encode = if statement.is_divided { Pieces::uncompressed } else { Pieces::of };
+    let encode: Encode = if statement.is_read_here { Pieces::uncompressed } else { Pieces::of };
     let mut spec = QuerySpec {
         expressions: Default::default(),
         sql: statement.sql,

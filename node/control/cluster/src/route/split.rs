@@ -267,10 +267,11 @@ fn cut_at<'a>(rows: &'a [u32], sizes: &[u64], most: u64) -> Vec<&'a [u32]> {
 
 /// Encodes a chunk. If the result is too large after all, splits it in halves.
 fn encode_chunk(batch: &RecordBatch, rows: &[u32], out: &mut Vec<Encoded>) -> Result<(), SplitError> {
-    let data = if rows.len() == batch.num_rows() {
-        encode(batch)?
-    } else {
-        encode(&take_record_batch(batch, &UInt32Array::from(rows.to_vec()))?)?
+    let data = match rows {
+        [first, ..] if rows.is_sorted_by(|one, next| one + 1 == *next) => {
+            encode(&batch.slice(*first as usize, rows.len()))?
+        }
+        _ => encode(&take_record_batch(batch, &UInt32Array::from(rows.to_vec()))?)?,
     };
     match rows.split_at_checked(rows.len() / 2) {
         _ if data.len() <= limits::ENTRY_BYTES => out.push((rows.len() as u32, data)),

@@ -108,8 +108,8 @@ mod tests {
     use raftduck_duckdb::lanes::Lanes;
 
     use super::*;
-    use crate::testkit::{call, request};
     use crate::Statements;
+    use crate::testkit::{call, request};
 
     #[tokio::test]
     async fn a_small_result_passes_in_an_express_lane_and_a_large_one_gives_way() {
