@@ -10,10 +10,11 @@ const KEY: &str = "shuffle_key";
 
 /// Two large tables, with NULLs, zeros and NaNs of both signs, and texts that are no numbers.
 fn cluster() -> Cluster {
-    let catalog = catalog_of(&[
+    let mut catalog = catalog_of(&[
         ("t", "k BIGINT, a BIGINT, b VARCHAR, ts TIMESTAMP, x DOUBLE, price DECIMAL(9,2)"),
         ("u", "id BIGINT, n INTEGER, day DATE, y DOUBLE, zoned TIMESTAMPTZ"),
     ]);
+    catalog.level = raftduck_model::meta::LEVEL;
     let mut cluster = Cluster::of(catalog, &(1..).map(TableId).zip([600 << 20, 500 << 20]).collect());
     cluster.min_exchange_bytes = Some(1 << 20);
     cluster.fill(
@@ -55,7 +56,7 @@ fn joins_are_shuffled_by_expressions_and_by_values_of_different_types() {
         assert_exchanged(&cluster, sql, &[KEY, "day"]);
     }
     // The key is no column of the query.
-    assert!(cluster.compare("SELECT * FROM t JOIN u ON day = ts::DATE ORDER BY k, id").is_some());
+    assert_exchanged(&cluster, "SELECT * FROM t JOIN u ON day = ts::DATE ORDER BY k, id", &[KEY, "day"]);
 }
 
 #[test]
