@@ -108,12 +108,9 @@ impl Fault {
             "Could not import DuckDB Arrow",
         ];
         let is = |class: &str| text.starts_with(class);
-        // An appender or a result reports a lack of memory without the error's type, but only such messages have these
-        // parts. The first means DuckDB's own limit, and the others the system's. A commit that ran out of memory is
+        // An appender or a result reports a lack of memory without the error's type. A commit that ran out of memory is
         // different: it leaves a table's columns with different lengths, and the next checkpoint fails.
-        let lacks = [" used)", " (bad allocation)", ": Allocation failure"];
-        let untyped =
-            (is("Failed to append") || is("Failed to allocate")) && lacks.into_iter().any(|lack| text.contains(lack));
+        let untyped = (is("Failed to append") || is("Failed to allocate")) && tells_of_lack(&text);
         if is("INTERRUPT Error") {
             Self::Interrupted
         } else if is("Out of Memory Error") || untyped || is(r#"{"exception_type":"Out of Memory""#) {
@@ -126,6 +123,19 @@ impl Fault {
             Self::Storage(text)
         }
     }
+
+    /// The fault of a write to tables that are discarded after any error. A commit without memory harms nothing else.
+    pub(crate) fn of_disposable(self) -> Self {
+        match self {
+            Self::Storage(text) if tells_of_lack(&text) => Self::Memory(text),
+            fault => fault,
+        }
+    }
+}
+
+/// Only messages about a lack of memory have these parts. The first means DuckDB's own limit, and the others the system's.
+fn tells_of_lack(text: &str) -> bool {
+    [" used)", " (bad allocation)", ": Allocation failure"].into_iter().any(|part| text.contains(part))
 }
 
 /// The `duckdb` crate and Arrow panic on data that they cannot convert. It is unknown whether that happens on every

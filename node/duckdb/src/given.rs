@@ -43,7 +43,7 @@ pub fn replace(connection: &Connection, given: &[&QueryTable], are_wanted: &dyn 
         connection.execute_batch(&format!("CREATE OR REPLACE TEMP TABLE {}", definition(table)))?;
         append(connection, table, Some("temp"), rows)?;
     }
-    transaction::commit(connection)
+    transaction::commit(connection).map_err(Fault::of_disposable)
 }
 
 /// Appends rows to a table of `database`, or of the connection's default database.
@@ -62,7 +62,8 @@ pub(crate) fn append(
         bytes += batch::value_bytes(&rows);
         batches.extend(Some(rows).filter(|rows| rows.num_rows() > 0));
         if (left == 0 || bytes >= INSERT_BYTES) && !batches.is_empty() {
-            with_batches(&std::mem::take(&mut batches), || connection.execute(&insert, []))??;
+            let inserted = with_batches(&std::mem::take(&mut batches), || connection.execute(&insert, []))?;
+            inserted.map_err(|error| Fault::from(error).of_disposable())?;
             bytes = 0;
         }
     }
