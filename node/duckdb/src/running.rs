@@ -220,7 +220,9 @@ impl RunningQueries {
 
     /// Registers an attempt of a client's query, which came at `arrived`.
     pub fn register_statement(&self, caller: u64, arrived: Instant, deadline: Instant) -> RegisteredQuery {
-        self.register_begun(caller, Instant::now(), deadline, Some(Statement::new(arrived)))
+        let registered = self.register_begun(caller, Instant::now(), deadline, Some(Statement::new(arrived)));
+        self.note_company(&registered.0);
+        registered
     }
 
     /// Registers a query whose reader took this many bytes of rows that long ago, and none since.

@@ -17,7 +17,7 @@ pub(super) struct Statement {
     arrived: Instant,
     /// Whether its reader has rows, so that it cannot run again.
     is_committed: AtomicBool,
-    /// Whether a sample has found another long query beside it.
+    /// Whether a long query was seen beside it.
     had_company: AtomicBool,
     is_asked_to_leave: AtomicBool,
     asked_to_leave: Notify,
@@ -61,11 +61,6 @@ impl Query {
         self.statement.as_ref().is_some_and(Statement::can_rerun)
     }
 
-    /// Whether another long query has run beside it.
-    pub fn had_company(&self) -> bool {
-        self.statement.as_ref().is_some_and(|statement| statement.had_company.load(Relaxed))
-    }
-
     /// Whether the store would like it to end its transaction on the file.
     pub fn is_asked_to_leave(&self) -> bool {
         self.statement.as_ref().is_some_and(|statement| statement.is_asked_to_leave.load(Relaxed))
@@ -95,6 +90,20 @@ impl RunningQueries {
     fn statements(&self, age: Duration) -> Vec<Arc<Query>> {
         let is_wanted = |query: &&Arc<Query>| query.statement.is_some() && query.is_registered() && query.age() > age;
         self.queries.lock().iter().filter(is_wanted).cloned().collect()
+    }
+
+    /// Whether a long query has run beside this one. One that finds the memory taken may fail between two samples.
+    pub fn had_company(&self, query: &Query) -> bool {
+        self.note_company(query);
+        query.statement.as_ref().is_some_and(|statement| statement.had_company.load(Relaxed))
+    }
+
+    pub(super) fn note_company(&self, query: &Query) {
+        if let Some(statement) = &query.statement
+            && self.statements(SHORT).iter().any(|other| !std::ptr::eq(&**other, query))
+        {
+            statement.had_company.store(true, Relaxed);
+        }
     }
 
     /// Whether any query has run for longer than this, on the store's file or not.
@@ -199,12 +208,23 @@ mod tests {
         let (running, now) = (RunningQueries::default(), Instant::now());
         let [large] = long(&running, now, [0]);
         running.sample(900);
-        assert!(!large.0.had_company());
+        assert!(!running.had_company(&large.0));
         let [small] = long(&running, now, [0]);
         for (total, wanted) in [(1_000, [950, 50]), (100, [95, 5])] {
             running.sample(total);
             assert_eq!([&large, &small].map(|query| query.0.memory_bytes()), wanted);
         }
-        assert!(large.0.had_company());
+        drop(small);
+        assert!(running.had_company(&large.0));
+    }
+
+    /// Regression: a query that failed at once, as another had the memory, was taken to be too large by itself.
+    #[test]
+    fn company_is_known_without_a_sample() {
+        let (running, now) = (RunningQueries::default(), Instant::now());
+        let [earlier] = long(&running, now, [0]);
+        let short = running.register_statement(0, now, now + Duration::from_secs(600));
+        drop(earlier);
+        assert!(running.had_company(&short.0));
     }
 }

@@ -22,6 +22,7 @@ use super::status::{Listing, QueryWait};
 use super::{Message, ResultInfo, copy};
 use crate::store::memory_limit::INTERVAL;
 use crate::store::options::StoreOptions;
+use crate::store::shared::Shared;
 
 /// A query that seems to end within this time stays on the store's file.
 const SOON: Duration = Duration::from_secs(30);
@@ -123,15 +124,14 @@ impl Admission {
     /// Waits until it has the memory to itself, or should try to do without.
     async fn wait_for_turn(&mut self, store: &dyn Host) -> Result<(), QueryError> {
         self.listing.waits(QueryWait::Memory);
-        let has_tried = self.has_run_beside;
         let hopeless = async {
-            while has_tried || !store.shared().has_long_holder() {
+            while !store.shared().has_long_holder() {
                 sleep(INTERVAL).await;
             }
         };
         tokio::select! {
             biased;
-            () = hopeless => (self.grant, self.has_run_beside) = (Grant::Beside, true),
+            () = hopeless, if !self.has_run_beside => (self.grant, self.has_run_beside) = (Grant::Beside, true),
             alone = timeout_at(self.deadline.into(), wait_for_memory(store, self.arrived)) => {
                 self.alone = Some(alone.map_err(|_| QueryError::Memory("other queries kept it".into()))?);
             }
@@ -167,9 +167,9 @@ impl Admission {
         let query = Arc::clone(&attempt.query);
         let Self { store, spec, alone, has_let_in, .. } = self;
         let lets_others_in = async {
-            if let Some(patience) = store.upgrade().map(|store| store.shared().options.memory_patience)
-                && alone.is_some()
+            if alone.is_some()
                 && !*has_let_in
+                && let Some(patience) = store.upgrade().map(|store| store.shared().options.memory_patience)
             {
                 sleep(patience).await;
                 (*alone, *has_let_in) = (None, true);
@@ -200,7 +200,7 @@ impl Admission {
         }
         let [had, most, least] =
             [self.grant, Grant::Alone, Grant::Frugal].map(|grant| self.memory_bytes(grant, &store.shared().options));
-        let has_yielded = query.had_company() || query.ended().is_some();
+        let has_yielded = store.shared().running.had_company(query) || query.ended().is_some();
         self.yields += u32::from(has_yielded);
         self.alone.take_if(|_| has_yielded);
         self.grant = match self.grant {
@@ -223,7 +223,7 @@ async fn wait_for_memory(store: &dyn Host, arrived: Instant) -> (OwnedMutexGuard
     loop {
         let alone = (Arc::clone(&slots.alone).lock_owned().await, slots.lanes.regular.pause());
         loop {
-            if shared.memory.query_bytes() == 0 {
+            if is_memory_free(shared).await {
                 return alone;
             }
             if !shared.running.interrupt_younger_than(arrived) {
@@ -236,6 +236,14 @@ async fn wait_for_memory(store: &dyn Host, arrived: Instant) -> (OwnedMutexGuard
         shared.running.end_unread(1, |_| 1);
         sleep(INTERVAL).await;
     }
+}
+
+async fn is_memory_free(shared: &Shared) -> bool {
+    // The last measurement lacks a query that has begun since.
+    if shared.memory.query_bytes() == 0 && shared.running.count() > 0 {
+        sleep(2 * INTERVAL).await;
+    }
+    shared.memory.query_bytes() == 0
 }
 
 /// Returns once the store has asked the query to leave its file, and starting again on a copy is worth it.
