@@ -432,6 +432,11 @@ impl Store {
         self.0.shared.attachment.free_bytes()
     }
 
+    /// The memory that cached blocks of the file take. This asks DuckDB, and blocks the thread.
+    pub fn cache_bytes(&self) -> Option<u64> {
+        self.0.shared.cache_bytes().ok()
+    }
+
     pub fn stats(&self) -> EngineStats {
         let shared = &self.0.shared;
         let queued = QUEUE_BYTES.saturating_sub(self.0.queue.available_permits());

@@ -85,6 +85,7 @@ metrics! {
     LOG_QUEUE = gauge("raftduck_log_queue_bytes", NONE, "Bytes that wait to be written to the log.");
     APPLY_QUEUE = gauge("raftduck_apply_queue_bytes", NONE, "Bytes that wait to be applied.");
     BUFFERED = gauge("raftduck_write_buffer_bytes", NONE, "Bytes of memory that loaded rows take until they are written in runs.");
+    CACHE = gauge("raftduck_block_cache_bytes", NONE, "Bytes of memory that cache the file of rows. Queries and writes take them when they need to.");
     UNAPPLIED = gauge(
         "raftduck_unapplied_bytes",
         NONE,
@@ -230,6 +231,7 @@ fn add_store_samples(store: &Store, samples: &mut Vec<Sample>) {
         (QUERIES, rows.running_queries as f64),
     ];
     samples.extend(values.map(|(definition, value)| Sample::new(definition, [], value)));
+    samples.extend(store.engine.cache_bytes().map(|bytes| Sample::new(CACHE, [], bytes as f64)));
     for blocked in store.engine.blocked() {
         samples.push(Sample::new(BLOCKED, [&blocked.partition.to_string()], blocked.entry.index as f64));
     }

@@ -12,6 +12,7 @@ use crate::settle::metric;
 use crate::{Target, print_goal, usage};
 
 const LOG_BYTES: &str = "raftduck_storage_bytes{part=\"log\"}";
+const CACHE_BYTES: &str = "raftduck_block_cache_bytes";
 const CHECKPOINTS: &str = "raftduck_checkpoints_total";
 /// A size is level if it grows by at most this factor from the first half of the time to the second.
 const MAX_GROWTH: f64 = 1.5;
@@ -21,7 +22,8 @@ pub(super) struct Report<'a> {
     workers: Vec<u32>,
     checkpoints: f64,
     failed_writes: u64,
-    /// In MiB, for each line: the largest worker's peak, and the mean of the logs.
+    /// In MiB, for each line: the largest worker's peak less a worker's cache, which fills up to a limit as the tables
+    /// grow, and the mean of the logs.
     memory: Vec<f64>,
     logs: Vec<f64>,
 }
@@ -40,6 +42,7 @@ impl<'a> Report<'a> {
             "failed",
             "p99",
             "progress",
+            "a cache",
             "each worker's peak memory",
         ])?;
         Ok(report)
@@ -48,9 +51,9 @@ impl<'a> Report<'a> {
     /// `writes` are those since the last line.
     pub(super) async fn print_line(&mut self, time: Duration, writes: &Measurement) -> anyhow::Result<()> {
         let peaks = self.take_peaks();
-        let log = metric(self.client, LOG_BYTES).await? / self.workers.len() as f64 / f64::from(1 << 20);
+        let (log, cache) = (self.mean_mib(LOG_BYTES).await?, self.mean_mib(CACHE_BYTES).await?);
         let before = std::mem::replace(&mut self.checkpoints, metric(self.client, CHECKPOINTS).await?);
-        self.memory.push(peaks.iter().copied().max().unwrap_or_default() as f64);
+        self.memory.push(peaks.iter().copied().max().unwrap_or_default() as f64 - cache);
         self.logs.push(log);
         self.failed_writes += writes.failed;
         let peaks: Vec<String> = peaks.iter().map(u64::to_string).collect();
@@ -62,6 +65,7 @@ impl<'a> Report<'a> {
             writes.failed.to_string(),
             ms(writes.quantile(0.99)),
             self.progress().await.unwrap_or_else(|error| error_code(&error)),
+            format!("{cache:.0} MiB"),
             format!("{} MiB", peaks.join(", ")),
         ];
         print_row(cells.each_ref().map(String::as_str))
@@ -69,10 +73,14 @@ impl<'a> Report<'a> {
 
     pub(super) fn print_goals(&self) -> anyhow::Result<()> {
         print_goal(self.failed_writes == 0, "no write fails")?;
-        for (name, sizes) in [("memory", &self.memory), ("logs", &self.logs)] {
+        for (name, sizes) in [("memory besides the cache", &self.memory), ("logs", &self.logs)] {
             print_goal(is_level(sizes), &format!("{name} in the second half within {MAX_GROWTH} times the first"))?;
         }
         Ok(())
+    }
+
+    async fn mean_mib(&self, series: &str) -> anyhow::Result<f64> {
+        Ok(metric(self.client, series).await? / self.workers.len() as f64 / f64::from(1 << 20))
     }
 
     /// Each worker's peak resident memory since the last call, in MiB.
@@ -91,8 +99,10 @@ impl<'a> Report<'a> {
     }
 }
 
-fn print_row([time, log, checkpoints, writes, failed, p99, progress, memory]: [&str; 8]) -> anyhow::Result<()> {
-    print_line!("{time:>7} {log:>9} {checkpoints:>12} {writes:>7} {failed:>7} {p99:>10} {progress:>9}  {memory}");
+fn print_row([time, log, checkpoints, writes, failed, p99, progress, cache, memory]: [&str; 9]) -> anyhow::Result<()> {
+    print_line!(
+        "{time:>7} {log:>9} {checkpoints:>12} {writes:>7} {failed:>7} {p99:>10} {progress:>9} {cache:>9}  {memory}"
+    );
     Ok(())
 }
 

@@ -38,6 +38,11 @@ impl Shared {
         self.running.has_large(self.options.query_memory_bytes, self.options.memory_patience)
     }
 
+    /// The memory that DuckDB's cache of the file takes.
+    pub(crate) fn cache_bytes(&self) -> Result<u64, Fault> {
+        memory_usage(&self.memory.state.lock().connection).map(|usage| usage.total.saturating_sub(usage.held))
+    }
+
     fn follow_writers(&self) {
         if self.memory.query_bytes() > 0 {
             self.enforce_limit(&mut self.memory.state.lock());
