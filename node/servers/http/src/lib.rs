@@ -269,6 +269,11 @@ pub fn meter(request: &Request) -> Meter {
     request.extensions().get().cloned().unwrap_or_default()
 }
 
+/// The id by which the request's statement is listed and cancelled.
+pub fn request_id(request: &Request) -> Arc<str> {
+    request::RequestId::given(request).0
+}
+
 /// The session that the request was authenticated for.
 pub fn session(request: &Request) -> Result<Session, Problem> {
     request.extensions().get().cloned().ok_or_else(|| Problem::new(Code::Unauthorized, "the request carries no token"))

@@ -2,7 +2,7 @@
 
 use axum::extract::{FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
-use percent_encoding::percent_decode_str;
+use percent_encoding::{percent_decode, percent_decode_str};
 use raftduck_control::Problem;
 use serde::de::DeserializeOwned;
 
@@ -29,4 +29,18 @@ pub fn query<T: DeserializeOwned>(request: &Request) -> Result<T, Problem> {
     }
     let read = Query::<T>::try_from_uri(request.uri());
     read.map(|Query(read)| read).map_err(|error| bad(format!("the query string: {error}")))
+}
+
+/// The names and values of a form or a query string, in which a name may be repeated.
+pub fn form_pairs(encoded: &[u8]) -> impl Iterator<Item = Result<(String, String), Problem>> {
+    encoded.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()).map(|pair| {
+        let mut parts = pair.splitn(2, |byte| *byte == b'=');
+        Ok((form_text(parts.next().unwrap_or_default())?, form_text(parts.next().unwrap_or_default())?))
+    })
+}
+
+fn form_text(encoded: &[u8]) -> Result<String, Problem> {
+    let spaced: Vec<u8> = encoded.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }).collect();
+    String::from_utf8(percent_decode(&spaced).collect())
+        .map_err(|_| bad("a parameter is not UTF-8: write ü as %C3%BC, not %FC"))
 }
