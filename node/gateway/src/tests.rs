@@ -36,7 +36,7 @@ async fn status(routes: &Router, method: &str, path: &str, body: &'static str) -
 async fn no_route_serves_a_limited_token_what_it_may_not_use() {
     let [gateway, worker] = routes().await;
     let public = [path::CONSOLE, path::OPENAPI, path::HEALTH, path::LIVEZ, path::READYZ, path::LOGIN, path::USER];
-    for path in ["/api/v1/write", "/api/v1/read", "/v1/logs", "/write"] {
+    for path in ["/api/v1/write", "/api/v1/read", "/api/v1/query", "/api/v1/labels", "/v1/logs", "/write"] {
         assert_eq!(status(&gateway, "POST", path, "").await, StatusCode::FORBIDDEN, "{path}");
     }
     // No other route can be added without being in this document.
