@@ -1,5 +1,5 @@
 //! Receivers for the protocols of monitoring agents: Prometheus' remote write and read, OTLP over HTTP, and InfluxDB's
-//! line protocol.
+//! line protocol. `prometheus::api` answers PromQL over what they have stored.
 //!
 //! Path of a request: `request` reads the body, the protocol's module decodes it into a `batch` of rows, and `store`
 //! has the gateway's core write them.
@@ -34,6 +34,7 @@ pub fn protocols() -> Vec<Protocol> {
     let influx_v1 = Router::new().route("/write", post(influx::write));
     vec![
         Protocol { routes: prometheus, public: Router::new(), refusal: prometheus::refusal },
+        prometheus::api::protocol(),
         Protocol { routes: otlp, public: Router::new(), refusal: otlp::refusal },
         Protocol { routes: influx, public: Router::new().route("/ping", get(influx::ping)), refusal: influx::refusal },
         Protocol { routes: influx_v1, public: Router::new(), refusal: influx::refusal_v1 },

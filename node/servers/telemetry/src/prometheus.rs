@@ -1,4 +1,4 @@
-//! Prometheus' remote write, in versions 1 and 2, and remote read.
+//! Prometheus' remote write, in versions 1 and 2, remote read, and the API for queries.
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -13,6 +13,7 @@ use crate::store::store;
 use crate::tables::{EXEMPLARS, HISTOGRAMS, SAMPLES};
 use crate::{message, status};
 
+pub(crate) mod api;
 mod histogram;
 mod proto;
 mod remote_read;

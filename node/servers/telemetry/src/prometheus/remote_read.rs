@@ -20,7 +20,7 @@ use crate::tables::{HISTOGRAMS, SAMPLES, TIMES};
 /// The response type with raw samples.
 const RAW_SAMPLES: i32 = 0;
 /// The most queries of a request, and matchers of a query.
-const MAX_ITEMS: usize = 256;
+pub(super) const MAX_ITEMS: usize = 256;
 /// What was found is in memory in growing vectors, then encoded, and then compressed.
 const COPIES: usize = 4;
 
@@ -49,24 +49,39 @@ pub(super) async fn select(
             if catalog.table(&table.name).is_none() {
                 continue;
             }
-            let (statement, params) = statement(table, query)?;
-            let Outcome::Answer(mut answer) = session.execute(&statement, params, Options::default()).await? else {
-                return Err(unexpected());
-            };
-            while let ResultItem::Rows(rows) = answer.pieces.next().await.ok_or_else(unexpected)?? {
-                let bytes = group(&mut found, &rows, add).ok_or_else(unexpected)?;
+            let collect = |rows: &RecordBatch| {
+                let bytes = group(&mut found, rows, add).ok_or_else(unexpected)?;
                 budget.take(COPIES * bytes).map_err(|problem| {
                     problem
                         .detail("the samples do not fit into the gateway's memory: select fewer series, or less time")
-                })?;
-            }
+                })
+            };
+            scan(session, table, query, Options::default(), collect).await?;
         }
         results.push(found);
     }
     Ok(results)
 }
 
-fn unexpected() -> Problem {
+/// Passes the table's rows that the query selects to `collect`.
+pub(super) async fn scan(
+    session: &Session,
+    table: &Table,
+    query: &Query,
+    options: Options,
+    mut collect: impl FnMut(&RecordBatch) -> Result<(), Problem> + Send,
+) -> Result<(), Problem> {
+    let (statement, params) = statement(table, query)?;
+    let Outcome::Answer(mut answer) = session.execute(&statement, params, options).await? else {
+        return Err(unexpected());
+    };
+    while let ResultItem::Rows(rows) = answer.pieces.next().await.ok_or_else(unexpected)?? {
+        collect(&rows)?;
+    }
+    Ok(())
+}
+
+pub(super) fn unexpected() -> Problem {
     Problem::new(Code::Internal, "the query's result is incomplete, or has other columns")
 }
 
