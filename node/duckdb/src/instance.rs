@@ -54,6 +54,7 @@ pub fn open(shares: &InstanceLimits<'_>) -> Result<Connection, Fault> {
     let connection = Connection::open_in_memory_with_flags(config)?;
     insert::register(&connection)?;
     arrow_scan::register(&connection)?;
+    connection.execute_batch(include_str!("sketches.sql"))?;
     if let Some((_, bytes)) = shares.spill {
         // DuckDB 2.0.0 ignores this limit in the configuration.
         connection.execute_batch(&format!("SET GLOBAL max_temp_directory_size = '{bytes}B'"))?;
@@ -125,3 +126,6 @@ impl Drop for WholeBlocks {
         }
     }
 }
+
+#[cfg(test)]
+mod sketch_tests;

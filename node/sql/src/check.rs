@@ -55,6 +55,8 @@ pub struct StatementInfo {
     pub has_time_travel: bool,
     /// Whether [`crate::aggregates::correct`] may change it.
     pub has_suspect_aggregates: bool,
+    /// Whether it calls a function for sketches, which older workers lack.
+    pub has_sketches: bool,
     /// Whether it [truncates to hours](crate::truncates_to_hours) in another zone than UTC.
     pub has_zoned_hours: bool,
     /// Why no store may run the statement, whatever its parameters are. None if a store may. See

@@ -40,7 +40,7 @@ pub(crate) fn rule(name: &str) -> Rule {
 /// Where a call may run. With constants as arguments, stores may run some more functions.
 pub(crate) fn rule_of_call(call: &Call) -> Rule {
     match rule(&call.lower_name()) {
-        Rule::Process if bounded::growth(call).is_some() => Rule::Store,
+        Rule::Process if bounded::growth(call).is_some() || crate::sketches::is_bounded(call) => Rule::Store,
         rule => rule,
     }
 }

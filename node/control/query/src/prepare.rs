@@ -262,6 +262,9 @@ impl<'a> Execution<'a> {
             // An older store would ignore the time zone.
             catalog.require(Feature::SessionSettings)?;
         }
+        if facts.has_sketches {
+            catalog.require(Feature::Sketches)?;
+        }
         facts.process = facts.needs_process(&asked.params);
         let sql = match parsed.tree.clone() {
             None => {

@@ -276,6 +276,7 @@ impl<'a> Walk<'a> {
     fn function(&mut self, node: &Expr, call: &Call) -> Result<(), CheckError> {
         self.call(node, call, functions::rule_of_call(call))?;
         let name = call.lower_name();
+        self.facts.has_sketches |= crate::sketches::is_function(&name);
         // The first argument may be before the function's name. Named arguments may be in any order.
         let before = usize::from(functions::is_called_on_column(call));
         let argument = |place: usize| {

@@ -42,7 +42,7 @@ fn is_plain(value: &Expr) -> bool {
 }
 
 /// Whether a value is written as a list: `[a, b]`, or `'[a, b]'::VARCHAR[]`.
-fn is_list(value: &Expr) -> bool {
+pub(crate) fn is_list(value: &Expr) -> bool {
     match &value.kind {
         ExprKind::Function(function) => function.call.name == "list_value",
         ExprKind::Cast(cast) => {
@@ -52,7 +52,8 @@ fn is_list(value: &Expr) -> bool {
     }
 }
 
-fn items(value: &Expr) -> u64 {
+/// The maximum number of items in a value. It is 1 unless the value is written as a list.
+pub(crate) fn items(value: &Expr) -> u64 {
     match &value.kind {
         _ if !is_list(value) => 1,
         ExprKind::Function(function) => function.call.arguments.len() as u64,

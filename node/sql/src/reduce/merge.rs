@@ -10,13 +10,13 @@ pub const AGGREGATES: &[&str] = &[
     "arg_max_nulls_last", "arg_min", "arg_min_null", "arg_min_nulls_last", "argmax", "argmin", "array_agg", "avg",
     "bit_and", "bit_or", "bit_xor", "bitstring_agg", "bool_and", "bool_or", "combine_aggr", "corr", "count",
     "count_if", "count_star", "countif", "covar_pop", "covar_samp", "decimal_average", "entropy", "favg", "first",
-    "fsum", "geomean", "geometric_mean", "group_concat", "histogram", "histogram_exact", "json_group_array",
-    "json_group_object", "json_group_structure", "kahan_sum", "kurtosis", "kurtosis_pop", "last", "list", "listagg",
-    "lttb", "mad", "max", "max_by", "mean", "median", "min", "min_by", "mode", "product", "quantile", "quantile_cont",
-    "quantile_disc", "regr_avgx", "regr_avgy", "regr_count", "regr_intercept", "regr_r2", "regr_slope", "regr_sxx",
-    "regr_sxy", "regr_syy", "reservoir_quantile", "sem", "skewness", "stddev", "stddev_pop", "stddev_samp",
-    "string_agg", "sum", "sum_no_overflow", "sumkahan", "var_pop", "var_samp", "variance", "variant_group_array",
-    "variant_group_object", "wavg", "weighted_avg",
+    "fsum", "geomean", "geometric_mean", "group_concat", "histogram", "histogram_exact", "hyperloglog",
+    "json_group_array", "json_group_object", "json_group_structure", "kahan_sum", "kurtosis", "kurtosis_pop", "last",
+    "list", "listagg", "lttb", "mad", "max", "max_by", "mean", "median", "min", "min_by", "mode", "percentile_agg",
+    "product", "quantile", "quantile_cont", "quantile_disc", "regr_avgx", "regr_avgy", "regr_count", "regr_intercept",
+    "regr_r2", "regr_slope", "regr_sxx", "regr_sxy", "regr_syy", "reservoir_quantile", "rollup", "sem", "skewness",
+    "stddev", "stddev_pop", "stddev_samp", "string_agg", "sum", "sum_no_overflow", "sumkahan", "var_pop", "var_samp",
+    "variance", "variant_group_array", "variant_group_object", "wavg", "weighted_avg",
 ];
 
 pub(super) fn is_aggregate(name: &str) -> bool {
@@ -80,6 +80,11 @@ pub(super) fn merge(call: &Expr) -> Option<Merge> {
             let filter = conjunction(aggregate.filter.iter().cloned().chain([is_there]).collect());
             let best = with_arguments(Function { filter, ..aggregate.clone() }, vec![Expr::clone(by); 2]);
             Merge { parts: vec![call.clone(), Expr::new(best)], whole: of_parts }
+        }
+        // With a column as its size, a sketch could depend on how the stores group.
+        ("hyperloglog", [size, _]) if size.has(Expr::is_column) => return None,
+        ("hyperloglog", [_, _]) | ("percentile_agg" | "rollup", [_]) => {
+            Merge { parts: vec![call.clone()], whole: |_, parts| Some(function("rollup", parts.to_vec())) }
         }
         _ => return None,
     })

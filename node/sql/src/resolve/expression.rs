@@ -60,6 +60,7 @@ impl<E: Environment> Resolver<'_, E> {
                 node.kind = value.kind;
                 self.changes += 1;
             }
+            self.changes += usize::from(crate::sketches::inline_filter(node));
         }
         Ok(())
     }

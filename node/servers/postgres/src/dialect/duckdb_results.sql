@@ -19,7 +19,9 @@ CREATE MACRO timezone($zone, $x timestamptz), localtimestamp, epoch_ms($x intege
 CREATE MACRO timezone($zone, $x timestamp), statement_timestamp RETURNS timestamptz;
 CREATE MACRO localtime RETURNS time;
 CREATE MACRO epoch_ms($x moment), grouping, generate_subscripts, hashtext, pg_backend_pid, ntile RETURNS bigint;
-CREATE MACRO percent_rank, cume_dist, "**" RETURNS float;
+CREATE MACRO percent_rank, cume_dist, "**", approx_percentile RETURNS float;
+CREATE MACRO approx_percentile_array RETURNS floats;
+CREATE MACRO distinct_count RETURNS bigint;
 CREATE MACRO "overlaps", "not similar to", "like any", "ilike any", "like all", "^@", regexp_like RETURNS bool;
 CREATE MACRO json_extract($j, $path text), json_extract_path($j, $path text), array_to_json RETURNS json;
 CREATE MACRO
