@@ -29,7 +29,9 @@ mod validate;
 
 pub use alter::TableChange;
 pub(crate) use apply::{Applied, Mode};
-pub use materialization::{Expired, History, Incremental, Materialization, Positions, Refresh, Storage};
+pub use materialization::{
+    Expired, History, Incremental, JoinedTable, Materialization, Positions, Refresh, Storage, input_name,
+};
 pub use materialized::MaterializedView;
 pub use object::{Definition, Domain, Macro, MacroOverload, MacroParameter, Object, ObjectKind, View, ViewColumn};
 pub use op::{CatalogOp, CommentTarget};

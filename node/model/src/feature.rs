@@ -98,6 +98,8 @@ pub enum Feature {
     ViewOptions,
     /// The roles [`crate::access::READ_ALL_DATA`] and [`crate::access::WRITE_ALL_DATA`].
     DataRoles,
+    /// [`crate::catalog::Incremental::joined`].
+    JoinedRollups,
     /// Workers take the call Load.
     DelegatedWrites,
 }
@@ -142,6 +144,7 @@ impl Feature {
             | Self::Indexes
             | Self::ViewOptions
             | Self::DataRoles
+            | Self::JoinedRollups
             | Self::DelegatedWrites
             | Self::Relaxations
             | Self::IgnoreUnknown => 10,

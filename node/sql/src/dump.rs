@@ -190,7 +190,13 @@ fn view_definition(name: &str, view: &View) -> String {
     };
     let history = if keeps_history(view) { ", keep_history" } else { "" };
     let refresh = literal(materialization.refresh.option());
-    format!("MATERIALIZED VIEW {name}{aliases} WITH (refresh = {refresh}{history}) AS {}", view.sql)
+    let large = match &materialization.refresh {
+        Refresh::Incremental(it) if view.is_joined_rollup() => {
+            format!(", large_table = {}", literal(&it.source.to_string()))
+        }
+        _ => String::new(),
+    };
+    format!("MATERIALIZED VIEW {name}{aliases} WITH (refresh = {refresh}{history}{large}) AS {}", view.sql)
 }
 
 fn keeps_history(view: &View) -> bool {

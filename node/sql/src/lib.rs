@@ -58,9 +58,9 @@ pub use plan::{
 pub use redact::redacted;
 pub use reduce::{
     AGGREGATES, Cut, Describe, Division, EarlySubqueries, EarlySubquery, GroupEstimate, IncrementalQuery,
-    MAX_EARLY_ROWS, STATEFUL, SplitContext, TableStatistics, compared_columns, cut, early_subqueries, expression_keys,
-    has_early_subqueries, indexed_expressions, is_by_row, keys, lookups, named_columns, not_a_row_value,
-    read_indexed_expressions, split_incremental, without_states,
+    MAX_EARLY_ROWS, STATEFUL, SplitContext, TableStatistics, ViewContext, compared_columns, cut, early_subqueries,
+    expression_keys, has_early_subqueries, indexed_expressions, is_by_row, keys, lookups, named_columns,
+    not_a_row_value, read_indexed_expressions, split_incremental, without_states,
 };
 pub use resolve::{
     BuiltInNames, Dialect, Environment, Qualified, Resolution, qualify_condition, qualify_new, qualify_stored,

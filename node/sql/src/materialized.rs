@@ -1,7 +1,7 @@
 //! Writes the queries by which materialized views are read and filled.
 
 use raftduck_model::catalog::{
-    Catalog, Expired, History, Incremental, MaterializedView, Positions, QualifiedName, SchemaName, Storage,
+    Catalog, Expired, History, Incremental, MaterializedView, Positions, QualifiedName, SchemaName, Storage, input_name,
 };
 use raftduck_model::ident::quote;
 use raftduck_model::{Partitioning, Table, TableId};
@@ -10,6 +10,8 @@ use crate::check::CheckError;
 
 /// The first column of the tables with partial results: the number of the segment or batch that a row belongs to.
 pub const BATCH: &str = "batch";
+/// The hidden columns that say where a row lies in the logs.
+pub(crate) const POSITION: [&str; 2] = ["_part", "_idx"];
 const SOURCE_PREFIX: &str = "rows of ";
 /// The most terms in the condition for a span. Beyond that, neighbouring partitions share one.
 const SPAN_TERMS: usize = 32;
@@ -29,6 +31,23 @@ pub struct Coverage {
     pub gaps: Vec<Span>,
 }
 
+/// The rows of a table that meet a condition, which may name hidden columns.
+#[derive(Clone)]
+pub struct Rows<'a> {
+    pub table: &'a Table,
+    pub condition: String,
+}
+
+impl<'a> Rows<'a> {
+    pub fn all(table: &'a Table) -> Self {
+        Self { table, condition: "true".to_owned() }
+    }
+
+    pub fn within(table: &'a Table, span: Span) -> Self {
+        Self { table, condition: in_spans(&[span]) }
+    }
+}
+
 /// The name under which queries find a table with its hidden columns.
 pub fn with_row_ids(table: &Table) -> String {
     QualifiedName::new(SchemaName::STORAGE, format!("{SOURCE_PREFIX}{}", table.id)).sql()
@@ -46,7 +65,8 @@ pub fn query(view: MaterializedView<'_>, catalog: &Catalog, coverage: Option<&Co
         return Ok(stored.map_or_else(|| view.view.sql.clone(), |rows| format!("FROM {}", rows.qualified_name().sql())));
     };
     let missing = |name: &QualifiedName| CheckError::NoSuchTable(name.to_string(), None);
-    let source = catalog.table_named(&incremental.source).ok_or_else(|| missing(&incremental.source))?;
+    let inputs = incremental.inputs().map(|(name, _)| catalog.table_named(name).ok_or_else(|| missing(name)));
+    let mut inputs = inputs.map(|table| table.map(Rows::all)).collect::<Result<Vec<_>, _>>()?;
     let stored = |storage, condition: String| {
         let table = catalog.storage(view, storage).ok_or_else(|| missing(&view.materialization.table(storage)))?;
         let columns: Vec<_> = table.columns.iter().skip(1).map(|column| quote(&column.name)).collect();
@@ -65,16 +85,34 @@ pub fn query(view: MaterializedView<'_>, catalog: &Catalog, coverage: Option<&Co
         parts.push(stored(Storage::Segments, format!("{BATCH} IN ({})", listed(segments)))?);
         conditions.push(in_spans(gaps));
     }
-    let condition = if conditions.is_empty() { "true".to_owned() } else { conditions.join(" AND ") };
-    parts.insert(0, partial(view.key(), incremental, source, &condition));
+    if let Some(source) = inputs.first_mut().filter(|_| !conditions.is_empty()) {
+        source.condition = conditions.join(" AND ");
+    }
+    parts.insert(0, partial(view.key(), incremental, &inputs));
     Ok(incremental.merge.replace(view.key(), &format!("({})", parts.join(" UNION ALL "))))
 }
 
-/// The query for the partial result of the source's rows that meet a condition. `key` is the view's.
-pub fn partial(key: &str, incremental: &Incremental, source: &Table, condition: &str) -> String {
-    let columns: Vec<_> = incremental.columns.iter().map(|(name, _)| quote(name)).collect();
-    let columns = if columns.is_empty() { "_part".to_owned() } else { columns.join(", ") };
-    incremental.partial.replace(key, &format!("(SELECT {columns} FROM {} WHERE {condition})", with_row_ids(source)))
+/// The query for the partial result of some rows of each of [`Incremental::inputs`]. `key` is the view's.
+pub fn partial(key: &str, incremental: &Incremental, inputs: &[Rows<'_>]) -> String {
+    with_inputs(&incremental.partial, key, incremental, inputs, &[])
+}
+
+/// The same for the probe of one of [`Incremental::joined`], if it has one.
+pub fn probe(key: &str, incremental: &Incremental, joined: usize, inputs: &[Rows<'_>]) -> Option<String> {
+    Some(with_inputs(incremental.joined.get(joined)?.probe.as_ref()?, key, incremental, inputs, &POSITION))
+}
+
+/// `hidden` are further columns of the source.
+fn with_inputs(text: &str, key: &str, incremental: &Incremental, inputs: &[Rows<'_>], hidden: &[&str]) -> String {
+    let mut text = text.to_owned();
+    for (place, ((_, columns), Rows { table, condition })) in incremental.inputs().zip(inputs).enumerate() {
+        let names = columns.iter().map(|(name, _)| name.as_str()).chain(hidden.iter().copied().filter(|_| place == 0));
+        let columns = Vec::from_iter(names.map(quote));
+        let columns = if columns.is_empty() { "_part".to_owned() } else { columns.join(", ") };
+        let rows = format!("(SELECT {columns} FROM {} WHERE {condition})", with_row_ids(table));
+        text = text.replace(&input_name(key, place), &rows);
+    }
+    text
 }
 
 /// The condition for the rows of a history's table that count.

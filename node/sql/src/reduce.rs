@@ -45,7 +45,7 @@ pub use by_row::{compared_columns, is_by_row, not_a_row_value};
 pub use columns::named_columns;
 pub use cut::{Cut, Division, GroupEstimate, SplitContext, TableStatistics, cut};
 pub use early::{EarlySubqueries, EarlySubquery, MAX_EARLY_ROWS, early_subqueries, has_early_subqueries};
-pub use incremental::{IncrementalQuery, split_incremental};
+pub use incremental::{IncrementalQuery, ViewContext, split_incremental};
 pub use indexed_expressions::{expression_keys, indexed_expressions, read_indexed_expressions};
 pub use keys::keys;
 pub(crate) use local::groups;

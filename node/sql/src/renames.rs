@@ -1,10 +1,13 @@
 //! Rewrites a view for the new name of a table or column, so that it keeps its result.
 
 use raftduck_model::Table;
-use raftduck_model::catalog::{Catalog, Incremental, ObjectKind, ObjectName, QualifiedName, Refresh, SearchPath, View};
+use raftduck_model::catalog::{
+    Catalog, Incremental, ObjectKind, ObjectName, QualifiedName, Refresh, SearchPath, View, input_name,
+};
 use raftduck_model::ident::quote;
 
 use crate::ast::{Expr, ExprKind, Matching, Query, TableKind, TableRef, Visit};
+use crate::materialized::POSITION;
 use crate::node::rename_table;
 use crate::resolve::{Dialect, view_path};
 use crate::tree::Tree;
@@ -59,9 +62,11 @@ pub fn follow<D: Dialect>(
     }
     if let Some(materialization) = &mut new.materialization
         && let Refresh::Incremental(incremental) = &mut materialization.refresh
-        && incremental.source == source
     {
-        follow_incremental(incremental, &materialization.key, rename);
+        let places = incremental.inputs().enumerate().filter(|(_, (name, _))| **name == source);
+        for place in Vec::from_iter(places.map(|(place, _)| place)) {
+            follow_incremental(incremental, &materialization.key, place, rename);
+        }
     }
     Ok((new != *view).then_some(new))
 }
@@ -105,17 +110,28 @@ fn without_schema(node: &mut Expr, table: &QualifiedName) {
     }
 }
 
-fn follow_incremental(view: &mut Incremental, key: &str, rename: Rename<'_>) {
-    match rename {
-        Rename::Table { to } => view.source = to.clone(),
-        Rename::Column { from, to } => {
-            let columns = Vec::from_iter(view.columns.iter().map(|(name, _)| name.as_str()));
-            if columns.iter().any(|name| name.eq_ignore_ascii_case(from)) {
-                view.partial = view.partial.replace(key, &renaming(columns, from, to, key));
-            }
-            let expired = view.history.iter_mut().flat_map(|history| &mut history.deleting).map(|it| &mut it.column);
-            let names = view.columns.iter_mut().map(|(name, _)| name).chain(expired);
-            names.filter(|name| name.eq_ignore_ascii_case(from)).for_each(|name| to.clone_into(name));
-        }
+/// Follows the rename in one of [`Incremental::inputs`].
+fn follow_incremental(view: &mut Incremental, key: &str, place: usize, rename: Rename<'_>) {
+    let (table, columns) = match place.checked_sub(1).and_then(|index| view.joined.get_mut(index)) {
+        Some(joined) => (&mut joined.name, &mut joined.columns),
+        None => (&mut view.source, &mut view.columns),
+    };
+    let (from, to) = match rename {
+        Rename::Table { to } => return table.clone_from(to),
+        Rename::Column { from, to } => (from, to),
+    };
+    let old = Vec::from_iter(columns.iter().map(|(name, _)| name.clone()));
+    let expired = view.history.iter_mut().flat_map(|history| &mut history.deleting).map(|it| &mut it.column);
+    let names = columns.iter_mut().map(|(name, _)| name).chain(expired);
+    names.filter(|name| name.eq_ignore_ascii_case(from)).for_each(|name| to.clone_into(name));
+    if !old.iter().any(|name| name.eq_ignore_ascii_case(from)) {
+        return;
+    }
+    let (input, mut columns) = (input_name(key, place), Vec::from_iter(old.iter().map(String::as_str)));
+    view.partial = view.partial.replace(&input, &renaming(columns.clone(), from, to, &input));
+    columns.extend(POSITION.into_iter().filter(|_| place == 0));
+    let probed = renaming(columns, from, to, &input);
+    for probe in view.joined.iter_mut().filter_map(|joined| joined.probe.as_mut()) {
+        *probe = probe.replace(&input, &probed);
     }
 }

@@ -10,6 +10,7 @@ use raftduck_write::ddl;
 
 mod complete;
 mod create;
+mod define;
 mod history;
 mod incremental;
 mod maintenance;
@@ -20,20 +21,23 @@ pub use create::create;
 pub(crate) use history::expire_with_history;
 pub use maintenance::maintain_views;
 
-/// Warns of each incremental view that has lost its table, or one of its columns, since the catalog was `before`.
+/// Warns of each incremental view that has lost a table, or one of its columns, since the catalog was `before`.
 pub fn warn_of_broken_views(work: Execution<'_>, before: &Meta) {
-    let is_readable = |meta: &Meta, view: &Incremental| {
-        let source = meta.table_named(&view.source);
-        source.is_some_and(|source| view.columns.iter().all(|(name, _)| source.column(name).is_some()))
+    let missing = |meta: &Meta, view: &Incremental| {
+        let mut inputs = view.inputs();
+        let found = inputs.find(|(name, columns)| {
+            meta.table_named(name).is_none_or(|table| columns.iter().any(|(name, _)| table.column(name).is_none()))
+        });
+        found.map(|(name, _)| name.to_string())
     };
     let (now, path) = (work.control.view().meta.clone(), work.search_path());
     for view in now.materialized_views().filter(|view| now.lists(&path, ObjectKind::View, &view.object.name)) {
-        if let Some(query) = view.incremental().filter(|query| is_readable(before, query) && !is_readable(&now, query))
+        if let Some(query) = view.incremental().filter(|query| missing(before, query).is_none())
+            && let Some(table) = missing(&now, query)
         {
             work.asked.call.notices.warn(format!(
-                "materialized view {:?} cannot be read any more: it needs table {:?} with the same column names",
+                "materialized view {:?} cannot be read any more: it needs table {table:?} with the same column names",
                 view.object.name.to_string(),
-                query.source.to_string()
             ));
         }
     }

@@ -81,7 +81,15 @@ pub(crate) async fn numbers_per_store<const N: usize>(
     work: Execution<'_>,
     sql: &str,
 ) -> Result<Vec<[u64; N]>, StatementError> {
-    let mut asked = StatementRequest { is_per_store: true, ..work.asked.derived() };
+    generated_numbers(work, StatementRequest { is_per_store: true, ..work.asked.derived() }, sql).await
+}
+
+/// The same with a request that is derived from that of `work`, and says where the query runs.
+pub(crate) async fn generated_numbers<const N: usize>(
+    work: Execution<'_>,
+    mut asked: StatementRequest,
+    sql: &str,
+) -> Result<Vec<[u64; N]>, StatementError> {
     // A store keeps a slot for other callers. The caller's own slots may all hold results that wait for this count.
     asked.call.caller = Caller::Views;
     let work = Execution { asked: &asked, ..work };

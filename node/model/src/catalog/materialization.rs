@@ -33,13 +33,17 @@ pub enum Refresh {
     Incremental(Incremental),
 }
 
-/// A query in two steps. Both name their input by the view's key.
+/// A query in two steps, which name their inputs by [`input_name`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Incremental {
+    /// The only table, or the large one of a join.
     pub source: QualifiedName,
     /// The source's columns that the query reads, as they were when the view was created.
     pub columns: Vec<(String, ColumnType)>,
-    /// Computes a partial result from any subset of the source's rows.
+    /// The other tables of a join. From [`crate::Feature::JoinedRollups`] on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub joined: Vec<JoinedTable>,
+    /// Computes a partial result from any subset of the source's rows, and all rows of the joined tables.
     pub partial: String,
     /// Computes the query's result from the partial results of all rows.
     pub merge: String,
@@ -48,6 +52,23 @@ pub struct Incremental {
     /// Present if the view keeps the rows that the source's retention deletes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub history: Option<History>,
+}
+
+/// A table that the source of an incremental view is joined with. It may be the source again.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct JoinedTable {
+    pub name: QualifiedName,
+    /// See [`Incremental::columns`].
+    pub columns: Vec<(String, ColumnType)>,
+    /// Given only some new rows of this table, it selects the positions of all rows of the source whose partial results
+    /// they may change. None if they may change any.
+    pub probe: Option<String>,
+}
+
+/// The name by which the texts of the view with this key read one of its [`Incremental::inputs`]. The first also stands
+/// for the partial results in the merge. No name contains another, so each can be replaced as text.
+pub fn input_name(key: &str, place: usize) -> String {
+    if place == 0 { key.to_owned() } else { format!("joined{place}_{}", key.get(1..).unwrap_or_default()) }
 }
 
 /// Which partial results of expired rows count. They are written in numbered batches, and a batch counts from its commit
@@ -91,7 +112,8 @@ impl Materialization {
         match &self.refresh {
             Refresh::Complete { .. } => vec![self.table(Storage::Rows)],
             Refresh::Incremental(view) => {
-                vec![view.source.clone(), self.table(Storage::Segments), self.table(Storage::History)]
+                let stored = [self.table(Storage::Segments), self.table(Storage::History)];
+                view.inputs().map(|(name, _)| name.clone()).chain(stored).collect()
             }
         }
     }
@@ -118,9 +140,17 @@ impl Refresh {
 }
 
 impl Incremental {
-    /// Whether the source still has the query's columns, with their original types.
-    pub fn fits(&self, source: &Table) -> bool {
-        self.columns.iter().all(|(name, kind)| source.column(name).is_some_and(|(_, column)| column.kind == *kind))
+    /// The source and then the joined tables, each with the columns that the query reads.
+    pub fn inputs(&self) -> impl Iterator<Item = (&QualifiedName, &[(String, ColumnType)])> {
+        let joined = self.joined.iter().map(|table| (&table.name, table.columns.as_slice()));
+        [(&self.source, self.columns.as_slice())].into_iter().chain(joined)
+    }
+
+    /// Whether these tables, one for each input, still have the query's columns with their original types.
+    pub fn fits<'a>(&self, tables: impl IntoIterator<Item = &'a Table>) -> bool {
+        self.inputs().zip(tables).all(|((_, columns), table)| {
+            columns.iter().all(|(name, kind)| table.column(name).is_some_and(|(_, column)| column.kind == *kind))
+        })
     }
 }
 

@@ -49,6 +49,12 @@ impl<'a> MaterializedView<'a> {
 }
 
 impl View {
+    /// Whether it is an incremental view of several tables.
+    pub fn is_joined_rollup(&self) -> bool {
+        let refresh = self.materialization.as_ref().map(|materialization| &materialization.refresh);
+        matches!(refresh, Some(Refresh::Incremental(incremental)) if !incremental.joined.is_empty())
+    }
+
     pub fn history_mut(&mut self) -> Option<&mut History> {
         match &mut self.materialization.as_mut()?.refresh {
             Refresh::Incremental(incremental) => incremental.history.as_mut(),
@@ -79,7 +85,7 @@ impl Catalog {
             let deleting = view.history().and_then(|history| history.deleting.as_ref());
             !new.zip(view.incremental()).is_some_and(|(new, incremental)| {
                 view.keeps_history_of(new)
-                    && incremental.fits(new)
+                    && incremental.fits([new])
                     && deleting.is_none_or(|rows| new.column(&rows.column).is_some())
             })
         };

@@ -67,11 +67,13 @@ impl Catalog {
         name.schema.is_permanent().then(|| self.access.rights(owner))
     }
 
-    /// Whether all that an incremental view stores of its source is for this role to see.
+    /// Whether all that an incremental view stores of its tables is for this role to see.
     pub fn may_read_source(&self, rights: &Rights, view: &Incremental) -> bool {
-        let (on, columns) = (Securable::relation(&view.source), view.columns.iter().map(|(name, _)| name));
-        self.access.check_columns(rights, &on, Privileges::SELECT, columns).is_ok()
-            && self.access.condition(rights, &on, &[RowTest::SELECT]).is_none()
+        view.inputs().all(|(table, columns)| {
+            let (on, columns) = (Securable::relation(table), columns.iter().map(|(name, _)| name));
+            self.access.check_columns(rights, &on, Privileges::SELECT, columns).is_ok()
+                && self.access.condition(rights, &on, &[RowTest::SELECT]).is_none()
+        })
     }
 
     /// Gateways check this too, but a name may have passed to another object since.

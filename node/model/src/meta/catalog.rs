@@ -37,6 +37,9 @@ fn later_feature(op: &CatalogOp) -> Option<Feature> {
     match op {
         _ if op.names_data_role() => Some(Feature::DataRoles),
         CatalogOp::SetInvoker { .. } => Some(Feature::ViewOptions),
+        CatalogOp::Create { definition: Definition::View(view), .. } if view.is_joined_rollup() => {
+            Some(Feature::JoinedRollups)
+        }
         CatalogOp::CreateTable { table, .. } => table.feature().filter(|it| it.level() > Feature::Catalog.level()),
         CatalogOp::AlterTable { change: SetOptions(changes), .. } => {
             changes.contains_key(HISTORY_OPTION).then_some(Feature::Transactions)

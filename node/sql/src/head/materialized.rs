@@ -16,6 +16,8 @@ pub struct CreateMaterializedView {
     /// None for incremental where the query allows it, and manual otherwise.
     pub refresh: Option<RefreshOption>,
     pub keeps_history: bool,
+    /// The table of a join whose new rows cost only themselves. None if the planner chooses it.
+    pub large_table: Option<String>,
     /// False after WITH NO DATA.
     pub with_data: bool,
 }
@@ -32,16 +34,20 @@ impl Parser<'_> {
     pub(super) fn create_materialized_view(&mut self, modifiers: Modifiers) -> Result<ParsedStatement, HeadError> {
         let ((name, existing), aliases) = (self.new_name(modifiers)?, self.column_aliases()?);
         let (mut refresh, mut keeps_history) = (None, false);
+        let mut large_table = None;
         if self.take("WITH") {
             self.option_list(|parser| {
                 if parser.take("REFRESH") {
                     refresh = Some(parser.refresh_option()?);
+                } else if parser.take("LARGE_TABLE") {
+                    large_table = Some(parser.option_value()?);
                 } else if parser.take("KEEP_HISTORY") {
                     keeps_history = parser.switch()?;
                 } else {
-                    return Err(
-                        parser.refuse("this option of a materialized view", "there are refresh and keep_history")
-                    );
+                    return Err(parser.refuse(
+                        "this option of a materialized view",
+                        "there are refresh, keep_history and large_table",
+                    ));
                 }
                 Ok(())
             })?;
@@ -52,7 +58,8 @@ impl Parser<'_> {
         }
         let is_end = |parser: &mut Self| parser.data_clause().is_some() && parser.peek().is_none();
         let (sql, with_data) = (self.text_until("a query", is_end)?, self.data_clause().unwrap_or(true));
-        let view = CreateMaterializedView { name, aliases, sql, existing, refresh, keeps_history, with_data };
+        let view =
+            CreateMaterializedView { name, aliases, sql, existing, refresh, keeps_history, large_table, with_data };
         self.end(ParsedStatement::CreateMaterializedView(view))
     }
 

@@ -1,20 +1,23 @@
 //! Splits the query of a materialized view into partial results and their merge, as for the stores of a cluster.
 
+mod joins;
+
 use std::collections::BTreeMap;
 
-use raftduck_model::ColumnType;
+use raftduck_model::catalog::{Incremental, JoinedTable, QualifiedName, input_name};
 use raftduck_model::meta::Meta;
 use raftduck_model::table::{Column, Table};
+use raftduck_model::{ColumnType, TableId};
 
+use self::joins::JoinedTables;
 use super::group::{SplitQuery, split_groups};
 use super::grouping::generated_name;
 use super::local::{LocalQuery, groups};
 use super::merge::{is_aggregate, is_plain};
 use super::opaque::OpaqueCalls;
-use super::scope::{Relation, Scope};
 use super::source::is_deterministic;
 use super::table_refs::TableRefs;
-use crate::ast::{Expr, Select, Star, Visit};
+use crate::ast::{Expr, Select, Star, TableRef, Visit};
 use crate::check::StatementInfo;
 use crate::node::{reference, rename_table, select, statement, subquery, table};
 use crate::tree::Tree;
@@ -23,15 +26,43 @@ use crate::tree::Tree;
 const ZONED_FUNCTIONS: [&str; 6] =
     ["make_timestamptz", "strptime", "time_bucket", "timezone", "to_timestamp", "try_strptime"];
 
-/// See [`raftduck_model::catalog::Incremental`].
-pub struct IncrementalQuery {
-    pub columns: Vec<Column>,
-    pub partial: Tree,
-    pub merge: Tree,
-    pub is_zoned: bool,
+const NOT_SIMPLE: &str = "it is not a single SELECT from tables";
+
+/// What is known of a view besides its query.
+pub struct ViewContext<'a> {
+    pub key: &'a str,
+    /// The names of the query's columns.
+    pub names: &'a [String],
+    /// The name in the catalog of each table that the query reads, and about how many rows it has.
+    pub tables: &'a BTreeMap<TableId, (QualifiedName, u64)>,
+    /// The name or alias of the large table, if the user has chosen it.
+    pub large_table: Option<&'a str>,
 }
 
-/// Splits a resolved query whose columns have these `names`. Both steps read a table named `input`.
+/// An [`Incremental`] whose queries are still trees.
+pub struct IncrementalQuery {
+    source: Input,
+    joined: Vec<(Input, Option<Tree>)>,
+    partial: Tree,
+    merge: Tree,
+    is_zoned: bool,
+}
+
+/// A table and the columns that are read of it.
+type Input = (QualifiedName, Vec<(String, ColumnType)>);
+
+impl IncrementalQuery {
+    pub fn into_definition<E>(self, unparse: impl Fn(&Tree) -> Result<String, E>) -> Result<Incremental, E> {
+        let mut joined = Vec::new();
+        for ((name, columns), probe) in self.joined {
+            joined.push(JoinedTable { name, columns, probe: probe.as_ref().map(&unparse).transpose()? });
+        }
+        let ((source, columns), partial, merge) = (self.source, unparse(&self.partial)?, unparse(&self.merge)?);
+        Ok(Incremental { source, columns, joined, partial, merge, is_zoned: self.is_zoned, history: None })
+    }
+}
+
+/// Splits a resolved query.
 ///
 /// # Errors
 /// The reason why the result cannot be merged from partial ones.
@@ -39,37 +70,49 @@ pub fn split_incremental(
     mut tree: Tree,
     facts: &StatementInfo,
     catalog: &Meta,
-    names: &[String],
-    input: &str,
+    context: &ViewContext<'_>,
 ) -> Result<IncrementalQuery, String> {
-    const NOT_SIMPLE: &str = "it is not a single SELECT from one table";
+    let (key, names) = (context.key, context.names);
     let table_refs = TableRefs::assign_names(&mut tree, catalog).ok_or(NOT_SIMPLE)?;
     let calls = OpaqueCalls::hide(&mut tree);
     let query = tree.query().as_select().filter(|_| tree.queries().count() == 1).ok_or(NOT_SIMPLE)?;
-    let source = table_refs.table_of(&query.from).ok_or(NOT_SIMPLE)?;
-    if query.sample.is_some() || query.from.sample.is_some() || !query.from.column_aliases().is_empty() {
-        return Err("it samples its table, or renames the table's columns".to_owned());
-    }
+    let mut joined = JoinedTables::of(&table_refs, facts, query)?;
+    joined.choose_large_table(context)?;
+    let mut probes = Vec::from_iter(joined.members.iter().skip(1).map(|member| joined.probe(member).map(statement)));
+    let JoinedTables { members, scope, .. } = joined;
     let split = if groups(query) {
-        let scope = Scope::of(query, vec![Relation::of(source, &query.from, 0)]);
         let local = LocalQuery { scope, is_whole: false, counts_distinct: false };
-        let split = split_groups(&table_refs, &local, query, names, input)
+        let split = split_groups(&table_refs, &local, query, names, key)
             .ok_or("not all of its aggregates can be merged from partial results")?;
         with_stored_names(split, names).ok_or("one of its columns has a reserved name")?
     } else {
-        split_rows(query, names, input)
-            .ok_or("it has DISTINCT, ORDER BY, LIMIT, UNNEST or a window, and no GROUP BY")?
+        split_rows(query, names, key).ok_or("it has DISTINCT, ORDER BY, LIMIT, UNNEST or a window, and no GROUP BY")?
     };
     let SplitQuery { stores: mut partial, mut rest } = split;
     if let Some(call) = partial.exprs().filter_map(Expr::as_call).find(|call| !is_deterministic(call)) {
         return Err(format!("it calls {}(), which may have another result each time", call.name));
     }
     let restored = calls.restore(&mut partial).and(calls.restore(&mut rest));
+    let restored = restored.and(probes.iter_mut().flatten().try_for_each(|probe| calls.restore(probe)));
     restored.ok_or("a lambda's parameter has the name of a column")?;
-    let is_zoned = !partial.selects().flat_map(Select::root_values).all(|value| ignores_zone(value, source));
-    partial.visit_relations(|relation| rename_table(relation, input));
-    let columns = facts.tables.get(&source.id).ok_or(NOT_SIMPLE)?.of(source);
-    Ok(IncrementalQuery { columns, partial, merge: statement(rest), is_zoned })
+    let tables = Vec::from_iter(members.iter().map(|member| member.table));
+    let is_zoned = is_zoned(&partial, &tables);
+    for text in probes.iter_mut().flatten().chain([&mut partial]) {
+        text.visit_relations(|relation| {
+            if let Some(place) = tables.iter().position(|table| relation.is_table(&table.name)) {
+                rename_table(relation, &input_name(key, place));
+            }
+        });
+    }
+    let mut inputs = Vec::new();
+    for member in members {
+        let (name, _) = context.tables.get(&member.table.id).ok_or(NOT_SIMPLE)?;
+        let columns = member.columns.into_iter().map(|Column { name, kind, .. }| (name, kind));
+        inputs.push((name.clone(), Vec::from_iter(columns)));
+    }
+    let mut inputs = inputs.into_iter();
+    let source = inputs.next().ok_or(NOT_SIMPLE)?;
+    Ok(IncrementalQuery { source, joined: inputs.zip(probes).collect(), partial, merge: statement(rest), is_zoned })
 }
 
 /// Renames the columns between the two steps. Stores could not compute a partial result whose names they use themselves.
@@ -107,22 +150,33 @@ impl Select {
     }
 }
 
+/// Whether a query over these tables may have other rows in another time zone.
+fn is_zoned(query: &Tree, tables: &[&Table]) -> bool {
+    let joins = || query.relations().filter_map(TableRef::as_join);
+    let mut values = query.selects().flat_map(Select::root_values).chain(joins().flat_map(|join| &join.condition));
+    !values.all(|value| ignores_zone(value, tables))
+        || joins().flat_map(|join| &join.using).any(|name| has_zone(name, tables))
+}
+
+/// Whether a column of this name may be or contain a TIMESTAMPTZ.
+fn has_zone(name: &str, tables: &[&Table]) -> bool {
+    let mut columns = tables.iter().filter_map(|table| table.column(name));
+    columns.any(|(_, column)| column.kind.contains(&|kind| *kind == ColumnType::TimestampTz))
+}
+
 /// Whether an expression is known to have the same value in every time zone.
-fn ignores_zone(value: &Expr, source: &Table) -> bool {
+fn ignores_zone(value: &Expr, tables: &[&Table]) -> bool {
     let keeps_instants = value.as_call().is_some_and(|call| {
         // Without a third argument, buckets begin at times in UTC.
         is_aggregate(&call.name) || value.calls("time_bucket") && call.arguments.len() == 2
     });
     if keeps_instants {
-        return value.operands().all(|operand| ignores_zone(operand, source));
+        return value.operands().all(|operand| ignores_zone(operand, tables));
     }
-    let has_zone = |name: &String| {
-        source.column(name).is_some_and(|(_, column)| column.kind.contains(&|kind| *kind == ColumnType::TimestampTz))
-    };
     let is_zoned = |node: &Expr| {
         let kind = node.as_type().map(|kind| kind.name.to_ascii_uppercase()).unwrap_or_default();
         let is_plain_bucket = node.calls("time_bucket") && node.operands().count() == 2;
-        node.possible_columns().any(has_zone)
+        node.possible_columns().any(|name| has_zone(name, tables))
             || kind.ends_with("TZ")
             || kind.ends_with("WITH TIME ZONE")
             || !is_plain_bucket && ZONED_FUNCTIONS.iter().any(|name| node.calls(name))

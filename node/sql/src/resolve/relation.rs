@@ -215,7 +215,7 @@ impl<'a, E: Environment> Resolver<'a, E> {
         let (must_run, may_run) = match view.incremental() {
             Some(stored) => (
                 !self.catalog.may_read_source(&path.rights, stored)
-                    || is_filtered(&Securable::relation(&stored.source)),
+                    || stored.inputs().any(|(table, _)| is_filtered(&Securable::relation(table))),
                 false,
             ),
             None => {

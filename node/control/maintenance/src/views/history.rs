@@ -18,7 +18,7 @@ use raftduck_model::{Table, TableId};
 use raftduck_query::materialized::record::try_lease;
 use raftduck_query::materialized::source::Source;
 use raftduck_query::{Execution, StatementError};
-use raftduck_sql::materialized::{BATCH, committed, expired, partial};
+use raftduck_sql::materialized::{BATCH, Rows, committed, expired, partial};
 
 use super::storage::{ViewStorage, change, dropped};
 
@@ -100,7 +100,8 @@ async fn add_to_history(
 ) -> Result<(), StatementError> {
     let view = storage.view;
     let (incremental, stored) = view.incremental().zip(meta.storage(view, Storage::History)).ok_or_else(dropped)?;
-    storage.insert_batch(stored, batch, &partial(view.key(), incremental, table, condition)).await
+    let rows = [Rows { table, condition: condition.to_owned() }];
+    storage.insert_batch(stored, batch, &partial(view.key(), incremental, &rows)).await
 }
 
 /// Adds the rows to all histories or to none, without a transaction.

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use raftduck_cluster::lease::Lease;
 use raftduck_model::Table;
-use raftduck_model::catalog::{Incremental, Storage};
+use raftduck_model::catalog::Storage;
 use raftduck_model::meta::Meta;
 use raftduck_query::StatementError;
+use raftduck_query::materialized::joins::Inputs;
 use raftduck_query::materialized::record::{Origin, Record};
 use raftduck_query::materialized::segments::Segments;
-use raftduck_query::materialized::source::Source;
 use raftduck_query::prepare::clock;
-use raftduck_sql::materialized::{BATCH, in_spans, listed, partial};
+use raftduck_sql::materialized::{BATCH, in_spans, listed};
 
 use super::storage::{ViewStorage, with_batch};
 
@@ -27,20 +27,19 @@ const GRACE_MICROS: i64 = 60_000_000;
 pub(super) struct Refresh<'a> {
     pub storage: ViewStorage<'a>,
     pub meta: &'a Meta,
-    pub incremental: &'a Incremental,
-    pub source: Source<'a>,
+    pub inputs: Inputs<'a>,
     pub lease: &'a Lease,
     pub record: &'a mut Record,
 }
 
 /// Whether a refresh of current segments would do anything.
-pub(super) async fn is_due(source: Source<'_>, record: &Record) -> Result<bool, StatementError> {
+pub(super) async fn is_due(inputs: &Inputs<'_>, record: &Record) -> Result<bool, StatementError> {
     if record.segments.list.iter().any(|segment| segment.batch.is_none()) || record.retired.values().any(is_past_grace)
     {
         return Ok(true);
     }
-    let census = source.census(&record.segments).await?;
-    Ok(census.lost > 0 || census.uncovered >= TAIL_ROWS)
+    let census = inputs.source.census(&record.segments).await?;
+    Ok(census.lost > 0 || census.uncovered >= TAIL_ROWS || inputs.have_changed(&record.segments).await?)
 }
 
 fn is_past_grace(retired: &i64) -> bool {
@@ -49,21 +48,22 @@ fn is_past_grace(retired: &i64) -> bool {
 
 impl Refresh<'_> {
     /// With `is_forced`, all rows get into stored segments. Otherwise a short tail is left out, and so is a segment that
-    /// has lost rows since the last refresh: it may go on changing.
+    /// was outdated since the last refresh: it may go on changing.
     pub(super) async fn run(mut self, is_forced: bool) -> Result<(), StatementError> {
         let table = self.table().await?;
         self.prune().await?;
 
-        let (before, census) = (self.record.segments.clone(), self.source.census(&self.record.segments).await?);
+        let (source, before) = (self.inputs.source, self.record.segments.clone());
         let mut segments = before.clone();
-        self.source.invalidate(&mut segments, census.lost).await?;
+        source.invalidate(&mut segments, source.census(&before).await?.lost).await?;
         for (index, _) in before.list.iter().enumerate().filter(|(_, segment)| segment.batch.is_none()) {
-            segments.list[index].rows = self.source.count(segments.span(index..index + 1)).await?;
+            segments.list[index].rows = source.count(segments.span(index..index + 1)).await?;
         }
+        // The tail is found first, so that the bases have the rows that were written before it.
+        let tail = source.extents(&in_spans(&[segments.tail()])).await?;
+        let is_calm = self.inputs.advance(&mut segments).await?;
         let is_settled = |index: usize| before.list[index] == segments.list[index];
         let mut wanted: Vec<usize> = (0..before.list.len()).filter(|index| is_forced || is_settled(*index)).collect();
-
-        let tail = self.source.extents(&in_spans(&[segments.tail()])).await?;
         if is_forced || tail.iter().flatten().map(|extent| extent.rows).sum::<u64>() >= TAIL_ROWS {
             segments.extend(&tail);
             // If the newest rows were changed, the next ones may be too.
@@ -72,7 +72,7 @@ impl Refresh<'_> {
             }
         }
         self.publish(segments).await?;
-        for index in wanted {
+        for index in wanted.into_iter().filter(|_| is_forced || is_calm) {
             if self.record.segments.list[index].batch.is_none() {
                 self.store(&table, index..index + 1).await?;
             }
@@ -82,17 +82,18 @@ impl Refresh<'_> {
 
     /// The table of the segments. If they are not current, it is a new one, and there are none.
     async fn table(&mut self) -> Result<Table, StatementError> {
-        let (view, source) = (self.storage.view, self.source.table);
+        let (view, source) = (self.storage.view, self.inputs.source.table);
         if let Some(table) = self.meta.storage(view, Storage::Segments)
-            && self.record.is_current(self.meta, view, source)
+            && self.record.is_current(self.meta, &self.inputs)
         {
             return Ok(table.clone());
         }
-        let columns = self.storage.columns(&partial(view.key(), self.incremental, source, "true")).await?;
+        let segments = self.inputs.no_segments();
+        let columns = self.storage.columns(&self.inputs.partial(&segments, segments.tail())).await?;
         let table = self.storage.create(Storage::Segments, with_batch(columns)).await?;
         let (version, timeline) = (source.version, self.meta.timeline());
         self.record.origin = Some(Origin { source: source.id, version, storage: table.id, timeline });
-        self.record.segments = Segments::new(self.source.partitions);
+        self.record.segments = segments;
         self.record.retired.clear();
         Ok(table)
     }
@@ -132,13 +133,12 @@ impl Refresh<'_> {
     async fn store(&mut self, table: &Table, range: Range<usize>) -> Result<(), StatementError> {
         let mut segments = self.record.segments.clone();
         let (span, batch) = (segments.span(range.clone()), self.record.next_batch);
-        let rows = self.source.count(span.clone()).await?;
+        let rows = self.inputs.source.count(span.clone()).await?;
         if rows > 0 {
             self.record.next_batch += 1;
             self.record.retired.insert(batch, clock().micros);
             self.save().await?;
-            let partial = partial(self.storage.view.key(), self.incremental, self.source.table, &in_spans(&[span]));
-            self.storage.insert_batch(table, batch, &partial).await?;
+            self.storage.insert_batch(table, batch, &self.inputs.partial(&segments, span)).await?;
             self.record.retired.remove(&batch);
         }
         segments.replace(range, (rows > 0).then_some(batch), rows);

@@ -6,8 +6,8 @@ use raftduck_cluster::catalog;
 use raftduck_cluster::lease::Lease;
 use raftduck_model::catalog::MaterializedView;
 use raftduck_model::meta::Meta;
+use raftduck_query::materialized::joins::Inputs;
 use raftduck_query::materialized::record::{Record, try_lease};
-use raftduck_query::materialized::source::Source;
 use raftduck_query::prepare::clock;
 use raftduck_query::{Execution, StatementError};
 use tokio::time::sleep;
@@ -56,10 +56,8 @@ async fn is_due(
     let Some(incremental) = view.incremental().filter(|_| has_passed(record, incremental::INTERVAL)) else {
         return Ok(false);
     };
-    let source = Source::of(work, meta, incremental)?;
-    Ok(record.error.is_some()
-        || !record.is_current(meta, view, source.table)
-        || incremental::is_due(source, record).await?)
+    let inputs = Inputs::of(work, meta, view, incremental)?;
+    Ok(record.error.is_some() || !record.is_current(meta, &inputs) || incremental::is_due(&inputs, record).await?)
 }
 
 fn has_passed(record: &Record, time: Duration) -> bool {
@@ -76,10 +74,8 @@ async fn refresh(work: Execution<'_>, key: &str, lease: &Lease, is_forced: bool)
     let (storage, began) = (ViewStorage { work, view, within: None }, clock().micros);
     let refreshed = async {
         let Some(incremental) = view.incremental() else { return complete::refresh(storage).await };
-        let source = Source::of(work, &meta, incremental)?;
-        incremental::Refresh { storage, meta: &meta, incremental, source, lease, record: &mut record }
-            .run(is_forced)
-            .await
+        let inputs = Inputs::of(work, &meta, view, incremental)?;
+        incremental::Refresh { storage, meta: &meta, inputs, lease, record: &mut record }.run(is_forced).await
     }
     .await;
     record.error = refreshed.as_ref().err().map(|error| error.to_string().chars().take(ERROR_CHARS).collect());

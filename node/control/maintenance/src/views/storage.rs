@@ -77,7 +77,10 @@ impl ViewStorage<'_> {
             .owner_rights(ObjectKind::View, &object.name)
             .map_or_else(|| self.work.asked.call.bearer.rights(), Arc::new);
         if let Some(incremental) = self.view.incremental() {
-            let denial = || format!("for table {}: the view's owner may not read all of it", incremental.source);
+            let denial = || {
+                let tables = Vec::from_iter(incremental.inputs().map(|(name, _)| name.to_string())).join(" or ");
+                format!("for table {tables}: the view's owner may not read all of it")
+            };
             // A history has to take the rows that expire.
             AccessError::unless(self.view.history().is_some() || meta.may_read_source(&owner, incremental), denial)?;
         } else if !owner.is_admin() {

@@ -2,6 +2,9 @@
 //!
 //! A query first assumes that the stored segments are right. Once its stores have begun their transactions, a census
 //! checks that. Deleted rows never return, so segments that are whole then were whole before.
+//!
+//! That does not hold for joined tables, where a row may come and go in between. So these are checked first, at a
+//! snapshot that the query then reads too.
 
 use std::sync::Arc;
 
@@ -12,9 +15,9 @@ use raftduck_request::answer::Answer;
 use raftduck_sql::Explain;
 use raftduck_wire::http::{Consistency, Partial};
 
+use super::joins::Inputs;
 use super::record::Record;
 use super::segments::Segments;
-use super::source::Source;
 use crate::prepare::Names;
 use crate::{Execution, Snapshot, StatementError, StatementRequest};
 
@@ -23,8 +26,7 @@ const ATTEMPTS: usize = 2;
 
 /// A view whose stored segments a query reads.
 struct Stored<'a> {
-    view: MaterializedView<'a>,
-    source: Source<'a>,
+    inputs: Inputs<'a>,
     segments: Segments,
 }
 
@@ -76,8 +78,9 @@ impl<'a> ViewQuery<'a> {
     async fn stored(self, view: MaterializedView<'a>) -> Result<Option<Stored<'a>>, StatementError> {
         let (work, meta) = (self.work, &self.cluster.meta);
         let Some(incremental) = view.incremental() else { return Ok(None) };
-        let (source, zone) = (Source::of(work, meta, incremental)?, &view.materialization.time_zone);
-        if work.asked.call.settings.time_zone() != zone && (incremental.is_zoned || !incremental.fits(source.table)) {
+        let (inputs, zone) = (Inputs::of(work, meta, view, incremental)?, &view.materialization.time_zone);
+        if work.asked.call.settings.time_zone() != zone && (incremental.is_zoned || !incremental.fits(inputs.tables()))
+        {
             if view.history().is_none() {
                 return Ok(None);
             }
@@ -92,15 +95,33 @@ impl<'a> ViewQuery<'a> {
             return Ok(None);
         }
         let record = Record::load(work, view.key()).await.ok();
-        let segments =
-            record.filter(|record| record.is_current(meta, view, source.table)).map(|record| record.segments);
-        Ok(segments.map(|segments| Stored { view, source, segments }))
+        let segments = record.filter(|record| record.is_current(meta, &inputs)).map(|record| record.segments);
+        Ok(segments.map(|segments| Stored { inputs, segments }))
+    }
+
+    /// Discards the segments that joined tables have outdated. Returns the snapshot at which the others are right.
+    async fn check_joins(self, stored: &mut [Stored<'a>]) -> Option<Snapshot> {
+        let Execution { control, asked, .. } = self.work;
+        if !stored.iter().any(Stored::has_joins) {
+            return Some(asked.snapshot);
+        }
+        control.history_holds.hold_all(&asked.call.history);
+        // It is taken after the records were read, so it has all rows that they count.
+        let snapshot = Snapshot::At(control.router.newest_commit(asked.deadline).await.ok()?);
+        for one in stored {
+            if one.has_joins() {
+                one.inputs.check(&mut one.segments, snapshot).await.ok()?;
+            }
+        }
+        Some(snapshot)
     }
 
     /// None if the query has to do without segments.
     async fn with_segments(self, mut stored: Vec<Stored<'a>>) -> Option<Result<Answer, StatementError>> {
+        let snapshot = Box::pin(self.check_joins(&mut stored)).await?;
         // A replica that is behind may lack the rows of a segment.
         let asked = StatementRequest {
+            snapshot,
             consistency: Consistency::Linearizable,
             partial: Partial::Deny,
             ..self.work.asked.clone()
@@ -111,7 +132,7 @@ impl<'a> ViewQuery<'a> {
             if stored.is_empty() {
                 break;
             }
-            let coverages = stored.iter().map(|one| (one.view.object.id, one.segments.coverage())).collect();
+            let coverages = stored.iter().map(|one| (one.inputs.view.object.id, one.segments.coverage())).collect();
             let answer = match strict.select(Names::Covered(self.work.search_path(), coverages)).await {
                 Err(StatementError::TooLarge { .. } | StatementError::Partial { .. } | StatementError::NoQuorum(_)) => {
                     break;
@@ -130,7 +151,7 @@ impl<'a> ViewQuery<'a> {
             }
             drop(answer);
             for (one, lost) in stored.iter_mut().zip(lost).filter(|_| attempt < ATTEMPTS) {
-                one.source.invalidate(&mut one.segments, lost).await.ok()?;
+                one.inputs.source.invalidate(&mut one.segments, lost).await.ok()?;
             }
         }
         None
@@ -157,9 +178,14 @@ impl<'a> ViewQuery<'a> {
 }
 
 impl Stored<'_> {
+    fn has_joins(&self) -> bool {
+        !self.inputs.joined.is_empty() && self.segments.batches().next().is_some()
+    }
+
     /// How many rows were deleted from the segments. None if that is unknown, or if their batches may be deleted.
     async fn lost_rows(&self, work: Execution<'_>) -> Option<u64> {
-        let (census, record) = tokio::join!(self.source.census(&self.segments), Record::load(work, self.view.key()));
+        let (source, key) = (self.inputs.source, self.inputs.view.key());
+        let (census, record) = tokio::join!(source.census(&self.segments), Record::load(work, key));
         let (census, record) = (census.ok()?, record.ok()?);
         self.segments.batches().all(|batch| record.has(batch)).then_some(census.lost)
     }

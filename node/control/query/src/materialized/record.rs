@@ -7,13 +7,14 @@ use futures::future::BoxFuture;
 use raftduck_cluster::keys::KeyReader;
 use raftduck_cluster::lease::Lease;
 use raftduck_cluster::route::AppendError;
-use raftduck_model::catalog::{MaterializedView, Storage};
+use raftduck_model::catalog::Storage;
 use raftduck_model::kv::{self, Change};
 use raftduck_model::meta::Meta;
 use raftduck_model::{SchemaVersion, Table, TableId};
 use raftduck_wire::http::Consistency;
 use serde::{Deserialize, Serialize};
 
+use super::joins::Inputs;
 use super::segments::Segments;
 use crate::error::internal;
 use crate::{Execution, StatementError};
@@ -67,14 +68,17 @@ impl Record {
         lease.change(vec![Change { key: key(b'r', view), value: None }]).await.map(drop).map_err(unsaved)
     }
 
-    /// Whether the segments belong to the source and the storage that the view has now.
-    pub fn is_current(&self, meta: &Meta, view: MaterializedView<'_>, source: &Table) -> bool {
-        self.origin.is_some_and(|origin| {
-            origin.source == source.id
-                && !source.is_revised_since(origin.version)
-                && meta.storage(view, Storage::Segments).is_some_and(|table| table.id == origin.storage)
-                && origin.timeline == meta.timeline()
-        })
+    /// Whether the segments belong to the tables and the storage that the view has now.
+    pub fn is_current(&self, meta: &Meta, inputs: &Inputs<'_>) -> bool {
+        let is_same = |table: &Table, id: TableId, version| table.id == id && !table.is_revised_since(version);
+        let (bases, mut joined) = (&self.segments.bases, inputs.joined.iter().zip(&self.segments.bases));
+        bases.len() == inputs.joined.len()
+            && joined.all(|(joined, basis)| is_same(joined.table, basis.table, basis.version))
+            && self.origin.is_some_and(|origin| {
+                is_same(inputs.source.table, origin.source, origin.version)
+                    && meta.storage(inputs.view, Storage::Segments).is_some_and(|table| table.id == origin.storage)
+                    && origin.timeline == meta.timeline()
+            })
     }
 
     /// Whether the rows of this batch, which was stored, still are.

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use raftduck_model::catalog::Positions;
+use raftduck_model::{SchemaVersion, TableId};
 use raftduck_sql::materialized::{Coverage, Span};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,37 @@ const SMALL_SEGMENTS: usize = 8;
 pub struct Segments {
     partitions: usize,
     pub list: Vec<Segment>,
+    /// One for each table that the source is joined with.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub bases: Vec<Basis>,
+}
+
+/// The rows of a joined table with which all stored segments are right.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Basis {
+    pub table: TableId,
+    pub version: SchemaVersion,
+    pub end: Positions,
+    pub rows: u64,
+}
+
+impl Basis {
+    pub(super) fn span(&self) -> Span {
+        Span { after: vec![0; self.end.len()], until: Some(self.end.clone()) }
+    }
+
+    pub(super) fn tail(&self) -> Span {
+        Span { after: self.end.clone(), until: None }
+    }
+
+    /// Takes in the tail, which has these rows in each partition.
+    pub(super) fn extend(&mut self, tail: &[Option<Extent>]) {
+        for (end, extent) in self.end.iter_mut().zip(tail) {
+            if let Some(extent) = extent {
+                (*end, self.rows) = (extent.last, self.rows + extent.rows);
+            }
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -39,7 +71,7 @@ pub struct Extent {
 
 impl Segments {
     pub fn new(partitions: usize) -> Self {
-        Self { partitions, list: Vec::new() }
+        Self { partitions, ..Self::default() }
     }
 
     pub fn span(&self, range: Range<usize>) -> Span {
@@ -104,6 +136,22 @@ impl Segments {
         self.list.splice(range, [Segment { batch, end, rows }]);
     }
 
+    /// No longer counts on the partial results of the segments that overlap these rows.
+    pub(super) fn discard(&mut self, rows: &[Option<Extent>]) {
+        let mut start = vec![0; self.partitions];
+        for segment in &mut self.list {
+            let mut bounds = start.iter().zip(&segment.end).zip(rows);
+            if bounds.any(|((after, until), rows)| rows.is_some_and(|it| it.first <= *until && it.last > *after)) {
+                segment.batch = None;
+            }
+            start.clone_from(&segment.end);
+        }
+    }
+
+    pub(super) fn discard_all(&mut self) {
+        self.list.iter_mut().for_each(|segment| segment.batch = None);
+    }
+
     /// The next neighbours that should become one segment. All of them are stored, or none.
     pub fn mergeable(&self) -> Option<Range<usize>> {
         let (full, mut start, mut rows) = (self.full_size(0), 0, 0);
@@ -134,7 +182,7 @@ mod tests {
 
     fn segments(batches: &[Option<u64>]) -> Segments {
         let list = (1..).zip(batches).map(|(end, batch)| Segment { batch: *batch, end: vec![end * 10], rows: 5 });
-        Segments { partitions: 1, list: list.collect() }
+        Segments { list: list.collect(), ..Segments::new(1) }
     }
 
     #[test]
@@ -143,6 +191,17 @@ mod tests {
         let coverage = segments(&[None, Some(7), Some(3), None, None, Some(4), None]).coverage();
         assert_eq!(coverage.segments, [7, 3, 4]);
         assert_eq!(coverage.gaps, [span(0, Some(10)), span(30, Some(50)), span(60, None)]);
+    }
+
+    #[test]
+    fn only_the_segments_with_some_of_the_rows_are_discarded() {
+        for (first, last, kept) in
+            [(10, 10, vec![2, 3]), (11, 20, vec![1, 3]), (20, 21, vec![1]), (31, 40, vec![1, 2, 3])]
+        {
+            let mut segments = segments(&[Some(1), Some(2), Some(3)]);
+            segments.discard(&[Some(Extent { first, last, rows: 2 })]);
+            assert_eq!(Vec::from_iter(segments.batches()), kept, "{first} to {last}");
+        }
     }
 
     #[test]

@@ -1,13 +1,12 @@
 //! Counts the rows of a table by where they lie in the partitions' logs.
 
-use raftduck_model::catalog::Incremental;
 use raftduck_model::meta::Meta;
 use raftduck_model::{Partitioning, Table};
 use raftduck_sql::materialized::{Span, in_spans, with_row_ids};
 
 use super::segments::{Extent, Segments};
-use crate::stored_rows::{numbers_per_store, position_count, settled_rows};
-use crate::{Execution, StatementError};
+use crate::stored_rows::{generated_numbers, position_count, settled_rows};
+use crate::{Execution, Snapshot, StatementError, StatementRequest};
 
 #[derive(Clone, Copy)]
 pub struct Source<'a> {
@@ -15,6 +14,7 @@ pub struct Source<'a> {
     pub table: &'a Table,
     /// The number of positions that divide its rows.
     pub partitions: usize,
+    snapshot: Snapshot,
 }
 
 /// The rows of a table, compared with its stored segments.
@@ -27,22 +27,25 @@ pub struct Census {
 
 impl<'a> Source<'a> {
     pub fn new(work: Execution<'a>, meta: &Meta, table: &'a Table) -> Self {
-        Self { work, table, partitions: position_count(meta, table) }
+        Self { work, table, partitions: position_count(meta, table), snapshot: Snapshot::Newest }
     }
 
-    pub fn of(work: Execution<'a>, meta: &'a Meta, view: &Incremental) -> Result<Self, StatementError> {
-        let missing = || StatementError::NoSuchTable { name: view.source.to_string(), offset: None };
-        Ok(Self::new(work, meta, meta.table_named(&view.source).ok_or_else(missing)?))
+    pub(super) fn at(self, snapshot: Snapshot) -> Self {
+        Self { snapshot, ..self }
+    }
+
+    pub async fn census(self, segments: &Segments) -> Result<Census, StatementError> {
+        self.census_outside(&segments.coverage().gaps, segments.stored_rows()).await
     }
 
     /// Both counts come from one transaction of each store. DuckDB takes the first from its row groups' sizes, which is
-    /// several times as fast as counting the covered rows.
-    pub async fn census(self, segments: &Segments) -> Result<Census, StatementError> {
-        let (rows, gaps) = (with_row_ids(self.table), in_spans(&segments.coverage().gaps));
+    /// several times as fast as counting the `covered` rows.
+    pub(super) async fn census_outside(self, gaps: &[Span], covered: u64) -> Result<Census, StatementError> {
+        let (rows, gaps) = (with_row_ids(self.table), in_spans(gaps));
         let sql = format!("SELECT count(*), 0 FROM {rows} UNION ALL SELECT 0, count(*) FROM {rows} WHERE {gaps}");
         let counts = self.numbers::<2>(&sql).await?;
         let [all, uncovered] = [0, 1].map(|column| counts.iter().map(|row| row[column]).sum::<u64>());
-        Ok(Census { lost: all.abs_diff(uncovered + segments.stored_rows()), uncovered })
+        Ok(Census { lost: all.abs_diff(uncovered + covered), uncovered })
     }
 
     pub async fn count(self, span: Span) -> Result<u64, StatementError> {
@@ -54,11 +57,17 @@ impl<'a> Source<'a> {
     /// first write, since it may still add rows there.
     pub async fn extents(self, condition: &str) -> Result<Vec<Option<Extent>>, StatementError> {
         let (rows, settled) = (with_row_ids(self.table), settled_rows(self.work, self.table).await?);
+        let sql = self.extents_query(&format!("{rows} WHERE {condition} AND {settled}"));
+        Ok(self.read_extents(self.numbers(&sql).await?))
+    }
+
+    /// `from` has rows with the table's hidden columns.
+    pub(super) fn extents_query(self, from: &str) -> String {
         let bucket = Partitioning::bucket_sql(self.partitions);
-        let sql = format!(
-            "SELECT {bucket}, min(_idx), max(_idx), count(*) FROM {rows} WHERE {condition} AND {settled} GROUP BY 1"
-        );
-        let found = self.numbers(&sql).await?;
+        format!("SELECT {bucket}, min(_idx), max(_idx), count(*) FROM {from} GROUP BY 1")
+    }
+
+    pub(super) fn read_extents(self, found: Vec<[u64; 4]>) -> Vec<Option<Extent>> {
         let mut extents = vec![None; self.partitions];
         for [partition, first, last, rows] in found {
             if let Some(extent) = (partition as usize).checked_sub(1).and_then(|index| extents.get_mut(index)) {
@@ -67,7 +76,7 @@ impl<'a> Source<'a> {
                 *all = Extent { first: all.first.min(first), last: all.last.max(last), rows: all.rows + rows };
             }
         }
-        Ok(extents)
+        extents
     }
 
     /// Counts segments until it has found `lost` deleted rows. Those that had some are no longer stored.
@@ -87,6 +96,7 @@ impl<'a> Source<'a> {
     }
 
     async fn numbers<const N: usize>(self, sql: &str) -> Result<Vec<[u64; N]>, StatementError> {
-        numbers_per_store(self.work, sql).await
+        let asked = StatementRequest { is_per_store: true, snapshot: self.snapshot, ..self.work.asked.derived() };
+        generated_numbers(self.work, asked, sql).await
     }
 }

@@ -119,7 +119,8 @@ const TABLES: &[SystemTable] = &[
     own(
         "materialized_views",
         Source::MaterializedViews,
-        "schema_name, view_name, refresh, keep_history BOOLEAN, refreshed_at TIMESTAMP, covered_rows BIGINT, error",
+        "schema_name, view_name, refresh, keep_history BOOLEAN, refreshed_at TIMESTAMP, covered_rows BIGINT, error, \
+         large_table",
     ),
     standard("schemata", Listing::Schemas, "catalog_name, schema_name, schema_owner"),
     standard(
