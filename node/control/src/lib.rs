@@ -16,6 +16,7 @@ mod changes;
 mod gateway;
 mod jobs;
 mod login;
+pub mod promql;
 mod session;
 mod statement;
 pub mod upload;

@@ -39,6 +39,7 @@ mod locks;
 mod logging;
 mod portable;
 mod prepared;
+mod promql;
 mod queries;
 mod queues;
 mod results;

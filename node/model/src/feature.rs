@@ -100,6 +100,8 @@ pub enum Feature {
     DataRoles,
     /// [`crate::catalog::Incremental::joined`].
     JoinedRollups,
+    /// The table function [`crate::promql::FUNCTION`], which a view may call.
+    Promql,
     /// Workers take the call Load.
     DelegatedWrites,
 }
@@ -144,6 +146,7 @@ impl Feature {
             | Self::Indexes
             | Self::ViewOptions
             | Self::DataRoles
+            | Self::Promql
             | Self::JoinedRollups
             | Self::DelegatedWrites
             | Self::Relaxations

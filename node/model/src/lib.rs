@@ -28,6 +28,7 @@ mod name;
 mod notice;
 mod partitioning;
 pub mod placement;
+pub mod promql;
 mod reply;
 mod row_ids;
 mod stamp;

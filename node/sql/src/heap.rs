@@ -125,6 +125,7 @@ impl HeapBytes for Resolution {
             + self.tables.heap_bytes()
             + self.lateral_views.heap_bytes()
             + self.names.heap_bytes()
+            + self.promql_calls.iter().map(|call| format!("{call:?}").len()).sum::<usize>()
     }
 }
 

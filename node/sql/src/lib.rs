@@ -63,8 +63,8 @@ pub use reduce::{
     not_a_row_value, read_indexed_expressions, split_incremental, without_states,
 };
 pub use resolve::{
-    BuiltInNames, Dialect, Environment, Qualified, Resolution, qualify_condition, qualify_new, qualify_stored,
-    quote_stars, resolve, storage_path, view_path,
+    Authority, BuiltInNames, Dialect, Environment, MetricTables, PromqlCall, Qualified, Resolution, qualify_condition,
+    qualify_new, qualify_stored, quote_stars, resolve, storage_path, view_path,
 };
 pub use tree::{Tree, TreeError};
 pub use whole_rows::narrow_whole_rows;

@@ -24,12 +24,14 @@ mod expression;
 mod guard;
 mod lookup;
 mod macros;
+mod promql;
 mod qualify;
 mod relation;
 
 pub use columns::quote_stars;
 use lookup::Lookup;
 pub use lookup::{BuiltInNames, storage_path, view_path};
+pub use promql::{Authority, MetricTables, PromqlCall};
 pub use qualify::{Qualified, qualify_condition, qualify_new, qualify_stored};
 
 /// The limit of all definitions and arguments that are copied into a tree, in bytes of JSON.
@@ -76,6 +78,7 @@ pub struct Resolution {
     pub is_guarded: bool,
     /// The tables and views that it names, also through others.
     pub names: BTreeSet<String>,
+    pub promql_calls: Vec<PromqlCall>,
 }
 
 /// Rewrites the tree so that it names only tables, by their flat names.
@@ -83,6 +86,18 @@ pub fn resolve<E: Environment>(
     tree: &mut Tree,
     catalog: &Catalog,
     path: &SearchPath,
+    environment: &E,
+) -> Result<Resolution, E::Error> {
+    resolve_in(tree, catalog, path, Scope { path: path.clone(), ..Scope::default() }, Vec::new(), environment)
+}
+
+/// `path` is the session's.
+fn resolve_in<E: Environment>(
+    tree: &mut Tree,
+    catalog: &Catalog,
+    path: &SearchPath,
+    scope: Scope<'_>,
+    readers: Vec<Arc<Rights>>,
     environment: &E,
 ) -> Result<Resolution, E::Error> {
     let none = BuiltInNames::default();
@@ -93,13 +108,14 @@ pub fn resolve<E: Environment>(
         built_in: if needs_built_in { environment.built_in_names()? } else { &none },
         environment,
         session: path,
-        scope: Scope { path: path.clone(), ..Scope::default() },
+        scope,
         clauses: Vec::new(),
         column_names: Vec::new(),
         named_with_schema: BTreeSet::new(),
         lateral_views: BTreeSet::new(),
         names: BTreeSet::new(),
-        readers: Vec::new(),
+        readers,
+        promql_calls: Vec::new(),
         filtered_tables: 0,
         expanding: Vec::new(),
         parsed: HashMap::new(),
@@ -127,6 +143,7 @@ pub fn resolve<E: Environment>(
         lateral_views,
         is_guarded,
         names: resolver.names,
+        promql_calls: resolver.promql_calls,
     })
 }
 
@@ -146,6 +163,7 @@ struct Resolver<'a, E> {
     names: BTreeSet<String>,
     /// Those who read the materialized views around the current node. Their policies apply too.
     readers: Vec<Arc<Rights>>,
+    promql_calls: Vec<PromqlCall>,
     /// How often policies have applied.
     filtered_tables: usize,
     /// The views and the guarded tables around the current node, each with the rights within it.
@@ -280,6 +298,9 @@ impl<'a, E: Environment> Resolver<'a, E> {
             TableKind::Base(_) => return self.base_table(node),
             TableKind::Function(table) if table.function.as_call().is_some_and(|call| self.is_changes(call)) => {
                 return self.changes_of_table(node);
+            }
+            TableKind::Function(table) if table.function.as_call().is_some_and(|call| self.is_promql(call)) => {
+                return self.promql(node);
             }
             TableKind::Function(_) => self.table_function(node),
             TableKind::Join(join) => {

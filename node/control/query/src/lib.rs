@@ -35,6 +35,7 @@ mod params;
 pub mod parsed;
 pub mod policies;
 pub mod prepare;
+pub mod promql;
 pub mod remote;
 pub mod request;
 mod select;
@@ -96,6 +97,8 @@ pub struct Statements {
     history: Arc<select::history::History>,
     pub sequences: sequences::Sequences,
     process_turns: Lanes,
+    /// Limits the threads that evaluate PromQL.
+    promql_turns: FairQueue,
     /// For callers with a limit on concurrent statements.
     pub caller_limits: CallerLimits,
     process_pool: ProcessPool,
@@ -127,6 +130,7 @@ impl Statements {
             store_answers: cache::Cache::new(bytes.max(STORE_ANSWERS_BYTES)),
             process_turns: Lanes::new(FairQueue::new(processes, 1), express),
             process_pool: ProcessPool::new(processes + express),
+            promql_turns: FairQueue::new(control.threads.max(1) + 1, 1),
             tokens: Some(tokens),
             ..Self::default()
         }
@@ -148,6 +152,7 @@ impl Default for Statements {
             sizes: size::TableSizes::default(),
             history: Arc::default(),
             process_turns: Lanes::new(FairQueue::new(2, 1), 0),
+            promql_turns: FairQueue::new(2, 1),
             caller_limits: CallerLimits::default(),
             process_pool: ProcessPool::new(2),
             quarantine: Arc::default(),

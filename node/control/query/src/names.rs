@@ -12,6 +12,7 @@ use raftduck_model::catalog::{
 };
 use raftduck_model::ident::quote;
 use raftduck_model::meta::{Meta, MetaError};
+use raftduck_model::promql::tables_behind;
 use raftduck_model::{Table, TableId, limits};
 use raftduck_request::caller::Role;
 use raftduck_sql::head::Existing;
@@ -276,5 +277,6 @@ fn names_in(sql: &str) -> impl Iterator<Item = String> {
         let last = has_parts.then(|| scan(&name).filter_map(|token| token.name()).last()).flatten();
         last.into_iter().chain([name])
     };
-    names.flat_map(with_parts).map(|name| name.to_ascii_lowercase())
+    let with_implied = |name: String| tables_behind(&name).iter().map(|table| (*table).to_owned()).chain([name]);
+    names.flat_map(with_parts).map(|name| name.to_ascii_lowercase()).flat_map(with_implied)
 }

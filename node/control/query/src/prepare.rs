@@ -17,9 +17,9 @@ use raftduck_sql::ast::Visit;
 use raftduck_sql::materialized::{Coverage, table_with_row_ids};
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{
-    BuiltInNames, Clock, Columns, Dialect, Environment, HeapBytes, Resolution, StatementInfo, Tree, aggregates, bind,
-    check, has_early_subqueries, keep_limits, keys, name, resolve, storage_path, truncates_to_hours,
-    unnamed_expressions, without_states,
+    Authority, BuiltInNames, Clock, Columns, Dialect, Environment, HeapBytes, PromqlCall, Resolution, StatementInfo,
+    Tree, aggregates, bind, check, has_early_subqueries, keep_limits, keys, name, resolve, storage_path,
+    truncates_to_hours, unnamed_expressions, without_states,
 };
 
 use crate::cache::MemorySize;
@@ -27,6 +27,7 @@ use crate::hidden_columns;
 use crate::{Execution, StatementError, system_tables};
 
 mod pivot;
+mod promql;
 pub mod spliced;
 mod stored;
 pub mod time_travel;
@@ -61,6 +62,8 @@ pub enum Names {
     Written(SearchPath),
     /// The same, and incremental views read these stored segments.
     Covered(SearchPath, BTreeMap<ObjectId, Coverage>),
+    /// The text selects samples for PromQL.
+    Authorized(Arc<Authority>),
     /// The text is made from the definition of an incremental view.
     Generated,
     /// The text is made from that of a [`Query`], and goes with its catalog.
@@ -110,12 +113,14 @@ pub struct Query {
     pub catalog: Arc<Meta>,
     /// Why it cannot run with its times or positions. It can be described with any, as with NULL for its parameters.
     pub unreadable: Option<StatementError>,
+    pub promql_calls: Vec<PromqlCall>,
 }
 
 impl Query {
-    /// Whether it reads this table of the catalog, by its name or as the source of a view.
+    /// Whether it reads this table of the catalog, by its name, as the source of a view, or through `promql()`.
     pub fn reads(&self, table: TableId) -> bool {
         [table, hidden_columns::view_source_id(table)].iter().any(|id| self.facts.tables.contains_key(id))
+            || self.promql_calls.iter().any(|call| call.reads.contains(&table))
     }
 
     pub(crate) fn has_time_travel(&self) -> bool {
@@ -235,7 +240,8 @@ impl<'a> Execution<'a> {
                     let planned = Box::pin(self.plan_lateral_views(&parsed, &catalog)).await;
                     planned.map_err(|error| error.map_offset(|_| None))?;
                 }
-                self.prepare_parsed(text, &parsed, &catalog).await
+                let query = self.prepare_parsed(text, &parsed, &catalog).await?;
+                Ok::<_, StatementError>(Query { promql_calls: parsed.resolution.promql_calls.clone(), ..query })
             };
             // Through a view, DuckDB could suggest the columns of a table that a limited token may not see.
             let is_limited = || self.search_path().visible.is_some();
@@ -302,7 +308,14 @@ impl<'a> Execution<'a> {
             // With other parameters, the query may have another shape.
             parsed.planned.store(parsed.facts.parameters.is_empty(), Ordering::Relaxed);
         }
-        Ok(Query { facts, sql, early: Vec::new(), catalog: catalog.clone(), unreadable: None })
+        Ok(Query {
+            facts,
+            sql,
+            early: Vec::new(),
+            catalog: catalog.clone(),
+            unreadable: None,
+            promql_calls: Vec::new(),
+        })
     }
 
     /// The names and types of the query's columns; none if DuckDB refuses the query.
@@ -360,9 +373,12 @@ fn parse(
 ) -> Result<Parsed, StatementError> {
     let mut json = ScratchDialect(scratch).parse(sql)?;
     let environment = |coverages| ScratchEnvironment { dialect: ScratchDialect(scratch), catalog, coverages };
-    let (mut tree, resolution) = match names {
+    let (mut tree, mut resolution) = match names {
         Names::Written(path) => resolved(scratch, &mut json, catalog, path)?,
         Names::Covered(path, coverages) => resolved_in(&environment(Some(coverages)), &mut json, path)?,
+        Names::Authorized(authority) => {
+            resolved_by(&mut json, false, |tree| authority.resolve(tree, catalog, &environment(None)))?
+        }
         Names::Generated => resolved_in(&environment(None), &mut json, &storage_path(Default::default()))?,
         Names::Resolved => (read_tree(&json)?, Resolution::default()),
     };
@@ -376,6 +392,7 @@ fn parse(
     if is_narrowed {
         facts = checked(&tree)?;
     }
+    promql::check_calls(scratch, &mut resolution, &mut facts, catalog)?;
     facts.has_zoned_hours = is_zoned && truncates_to_hours(&tree);
     facts.has_suspect_aggregates = !aggregates::suspects(&tree, &facts).is_empty();
     if let Some(select) = unnamed_expressions(&tree, &facts) {
@@ -455,9 +472,18 @@ fn resolved_in(
     json: &mut String,
     path: &SearchPath,
 ) -> Result<(Tree, Resolution), StatementError> {
+    resolved_by(json, path.visible.is_some(), |tree| resolve(tree, environment.catalog, path, environment))
+}
+
+/// `is_limited` says that some names are hidden from the text's author.
+fn resolved_by(
+    json: &mut String,
+    is_limited: bool,
+    resolve: impl FnOnce(&mut Tree) -> Result<Resolution, StatementError>,
+) -> Result<(Tree, Resolution), StatementError> {
     let mut tree = read_tree(json)?;
-    let resolution = resolve(&mut tree, environment.catalog, path, environment)?;
-    if (path.visible.is_some() || resolution.is_guarded)
+    let resolution = resolve(&mut tree)?;
+    if (is_limited || resolution.is_guarded)
         && tree.has(|expr| expr.as_call().is_some_and(|call| call.name.eq_ignore_ascii_case("stats")))
     {
         // It would show the extreme values of rows that a view leaves out.

@@ -17,6 +17,7 @@ use raftduck_model::catalog::{DatabaseName, Target};
 use raftduck_model::hash::BodyHasher;
 use raftduck_model::ledger::TxnId;
 use raftduck_model::{BodyDigest, ColumnType, Stamp, StoreId, Table, TableId};
+use raftduck_promql::Series;
 use raftduck_request::answer::{ResultError, TimeLimit};
 use raftduck_request::caller::{Bearer, Caller, Reservation, TokenLimits};
 use raftduck_request::meter::Meter;
@@ -104,6 +105,8 @@ pub struct RequestContext {
     pub for_update: Vec<TableId>,
     /// The rows of [`crate::system_tables::GIVEN_ROWS`].
     pub given_rows: Option<Arc<RecordBatch>>,
+    /// By [`raftduck_sql::PromqlCall::table`].
+    pub promql_results: Arc<BTreeMap<TableId, Vec<Series>>>,
     /// Measures the request from its arrival on.
     pub meter: Meter,
     pub caller: Caller,
@@ -133,6 +136,7 @@ impl RequestContext {
             target: None,
             for_update: Vec::new(),
             given_rows: None,
+            promql_results: Arc::default(),
             room: Arc::new(|_| Err(ReserveError::TooLarge)),
         }
     }

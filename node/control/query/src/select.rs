@@ -98,6 +98,12 @@ impl<'a> Execution<'a> {
         let adapted = ((consistency, splits) != (asked.consistency, asked.splits))
             .then(|| Box::new(StatementRequest { consistency, splits, ..asked.clone() }));
         let asked = adapted.as_deref().unwrap_or(asked);
+        let evaluated = if query.promql_calls.is_empty() || explain == Some(Explain::Plan) {
+            None
+        } else {
+            Some(Execution { asked, ..self }.with_promql_results(&query).await?)
+        };
+        let asked = evaluated.as_deref().unwrap_or(asked);
         let work = Execution { asked, ..self };
         let view = if Arc::ptr_eq(&view.meta, &query.catalog) {
             view

@@ -33,6 +33,7 @@ mod access;
 mod activity;
 mod definitions;
 mod listing;
+mod promql;
 mod sizes;
 
 pub use definitions::find;
@@ -73,6 +74,9 @@ pub(crate) async fn send_rows(
     let rows = Rows { asked, process, table, number };
     if let Some(given) = asked.call.given_rows.as_ref().filter(|_| table.id == GIVEN_ROWS) {
         return rows.send_given(given).await;
+    }
+    if let Some(series) = asked.call.promql_results.get(&table.id) {
+        return Box::pin(promql::send(&rows, series)).await;
     }
     let reader = keys::KeyReader { control, consistency: asked.consistency, deadline: asked.deadline };
     let unknown = || StatementError::Internal(format!("the cluster has no table {}", table.name));

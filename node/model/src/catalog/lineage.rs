@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use crate::access::{Privileges, Rights, RowTest, Securable};
 use crate::catalog::{Catalog, Definition, MaterializedView, Object, QualifiedName, Storage};
 use crate::ids::TableId;
+use crate::promql::tables_behind;
 use crate::table::{Lineage, Table, is_default};
 
 impl Catalog {
@@ -73,6 +74,8 @@ fn words_of(object: &Object) -> BTreeSet<String> {
         Definition::Macro(called) => all.extend(called.overloads.iter().flat_map(|overload| words(&overload.body))),
         Definition::Sequence(_) | Definition::Type { .. } => {}
     }
+    let implied = Vec::from_iter(all.iter().flat_map(|word| tables_behind(word)).map(|name| (*name).to_owned()));
+    all.extend(implied);
     all
 }
 

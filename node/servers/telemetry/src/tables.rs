@@ -5,14 +5,14 @@ use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
 use raftduck_model::ColumnType::{self, BigInt, Double, Integer, List, Timestamp, Varchar};
-use raftduck_model::{Column, Table};
+use raftduck_model::{Column, Table, promql};
 
 /// The years 1 to 9999, in microseconds.
 pub(crate) const TIMES: RangeInclusive<i64> = -62_135_596_800_000_000..=253_402_300_799_999_999;
 
 pub(crate) static SAMPLES: LazyLock<Table> = LazyLock::new(|| {
     let columns = [("name", Varchar), ("labels", Varchar), ("ts", Timestamp), ("value", Double)];
-    table("metric_samples", &columns, Some("labels"), Some("name, labels, ts"))
+    table(promql::SAMPLES, &columns, Some("labels"), Some("name, labels, ts"))
 });
 
 pub(crate) static HISTOGRAMS: LazyLock<Table> = LazyLock::new(|| {
@@ -32,7 +32,7 @@ pub(crate) static HISTOGRAMS: LazyLock<Table> = LazyLock::new(|| {
         ("custom_bounds", List(Double.into())),
         ("reset_hint", Integer),
     ];
-    table("metric_histograms", &columns, Some("labels"), Some("name, labels, ts"))
+    table(promql::HISTOGRAMS, &columns, Some("labels"), Some("name, labels, ts"))
 });
 
 pub(crate) static EXEMPLARS: LazyLock<Table> = LazyLock::new(|| {

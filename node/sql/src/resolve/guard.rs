@@ -16,7 +16,7 @@ use crate::node::{cast, conjunction, limit, reference, select, subquery};
 use crate::reduce::conditions;
 
 /// What the text of a policy is within. It is older than every macro, so none can hide a built-in function from it.
-static POLICY: LazyLock<Object> = LazyLock::new(|| Object {
+pub(super) static POLICY: LazyLock<Object> = LazyLock::new(|| Object {
     id: ObjectId(0),
     name: QualifiedName::main(""),
     comment: None,

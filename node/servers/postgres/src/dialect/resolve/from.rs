@@ -203,6 +203,10 @@ impl<'a> Resolver<'a> {
                 columns.append(more.into_iter().map(|(name, kind)| Column::new(name, kind)).collect());
                 columns
             }
+            "promql" => {
+                let columns = [("name", "text"), ("labels", "text"), ("ts", "timestamp"), ("value", "float")];
+                columns.into_iter().map(|(name, kind)| Column::new(name, kind)).collect()
+            }
             "json_each" | "json_tree" => Columns { is_open: true, ..pair("json") },
             "unnest" if !call.is_plain() => Columns::open(),
             "unnest" if arguments.len() > 1 => {
