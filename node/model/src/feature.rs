@@ -104,6 +104,8 @@ pub enum Feature {
     Promql,
     /// Workers take the call Load.
     DelegatedWrites,
+    /// Workers have the functions for sketches, such as `percentile_agg`.
+    Sketches,
 }
 
 impl Feature {
@@ -149,6 +151,7 @@ impl Feature {
             | Self::Promql
             | Self::JoinedRollups
             | Self::DelegatedWrites
+            | Self::Sketches
             | Self::Relaxations
             | Self::IgnoreUnknown => 10,
         }

@@ -35,6 +35,7 @@ mod reduce;
 pub mod renames;
 mod resolve;
 pub mod session;
+mod sketches;
 #[cfg(test)]
 mod testkit;
 pub mod time_travel;

@@ -1,5 +1,8 @@
 //! The functions for mergeable sketches. They are macros that each DuckDB of ours has (`duckdb/src/sketches.sql`).
 
+use raftduck_model::Feature;
+use raftduck_model::meta::Meta;
+
 use crate::ast::{Call, Expr, ExprKind, Function, LiteralKind, Op, Visit};
 use crate::functions::listed::{is_list, items};
 use crate::node::{cast, constant, function, integer, operator, with_arguments};
@@ -25,7 +28,13 @@ pub(crate) fn is_bounded(call: &Call) -> bool {
     if !OF_A_LIST.contains(&name.as_str()) {
         return is_function(&name);
     }
-    !call.names_arguments() && call.values().next().is_some_and(|list| is_list(list) && items(list) <= STORE_ITEMS)
+    !call.names_arguments() && call.values().next().and_then(list_length).is_some_and(|count| count <= STORE_ITEMS)
+}
+
+/// The maximum number of items, if the value is written as a list.
+fn list_length(value: &Expr) -> Option<u64> {
+    let is_array = value.op().is_some_and(|op| op.word() == "ARRAY_CONSTRUCTOR");
+    if is_array { Some(value.operands().count() as u64) } else { is_list(value).then(|| items(value)) }
 }
 
 /// Moves the FILTER of an aggregate into its value, since DuckDB allows none for a macro. Returns whether it did.
@@ -48,7 +57,10 @@ fn filtered(value: &Expr, filter: Option<Expr>) -> Expr {
 }
 
 /// Computes DuckDB's approximate aggregates from sketches, which a view can store and merge.
-pub(crate) fn replace_approximations(tree: &mut Tree) {
+pub(crate) fn replace_approximations(tree: &mut Tree, catalog: &Meta) {
+    if !catalog.has(Feature::Sketches) {
+        return;
+    }
     tree.visit_exprs(|node| {
         if let Some(replacement) = node.as_function().and_then(from_sketch) {
             node.kind = replacement.kind;
@@ -74,7 +86,7 @@ fn from_sketch(Function { call, filter, order, .. }: &Function) -> Option<Expr> 
                 aggregate.call.rename(name);
                 Expr::new(with_arguments(aggregate, vec![value.clone()]))
             };
-            let name = if is_list(fraction) { "raftduck_quantiles" } else { "raftduck_quantile" };
+            let name = if list_length(fraction).is_some() { "raftduck_quantiles" } else { "raftduck_quantile" };
             let sketch = function("percentile_agg", vec![value.clone()]);
             Some(function(name, vec![fraction.unnamed(), sketch, extreme("min"), extreme("max")]))
         }

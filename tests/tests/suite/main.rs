@@ -40,6 +40,7 @@ mod recovery;
 mod replicated;
 mod schedules;
 mod scripts;
+mod sketches;
 mod slow_readers;
 mod snapshots;
 mod table_sizes;

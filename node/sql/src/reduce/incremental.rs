@@ -20,6 +20,7 @@ use super::table_refs::TableRefs;
 use crate::ast::{Expr, Select, Star, TableRef, Visit};
 use crate::check::StatementInfo;
 use crate::node::{reference, rename_table, select, statement, subquery, table};
+use crate::sketches::replace_approximations;
 use crate::tree::Tree;
 
 /// Functions that may use the session's time zone although no argument has one.
@@ -73,6 +74,7 @@ pub fn split_incremental(
     context: &ViewContext<'_>,
 ) -> Result<IncrementalQuery, String> {
     let (key, names) = (context.key, context.names);
+    replace_approximations(&mut tree, catalog);
     let table_refs = TableRefs::assign_names(&mut tree, catalog).ok_or(NOT_SIMPLE)?;
     let calls = OpaqueCalls::hide(&mut tree);
     let query = tree.query().as_select().filter(|_| tree.queries().count() == 1).ok_or(NOT_SIMPLE)?;
