@@ -54,7 +54,7 @@ export function AddPanel({ proposed, onDone }: { proposed: Omit<Panel, "id" | "w
         </label>
         {existing === undefined && <TitleField label="Name of the dashboard" value={name} onChange={setName} />}
       </div>
-      {rangeParameters(panel.sql).length === 0 && (
+      {panel.sql !== undefined && rangeParameters(panel.sql).length === 0 && (
         <p class="dim">To follow the dashboard's time range, a query needs a condition such as <code>ts &gt;= $from AND ts &lt; $to</code>.</p>
       )}
       {problem && <ProblemBox problem={problem} />}

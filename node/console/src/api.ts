@@ -206,7 +206,9 @@ export async function request(path: string, init: RequestInit = {}, given?: stri
   const response = await fetch(basePath + path, { ...init, headers, cache: "no-store", credentials: "same-origin" });
   if (response.ok) return response;
   const body = await response.json().catch(() => ({}));
-  const problem = new Problem({ ...body, status: response.status });
+  // Prometheus' API has its own fields for errors.
+  const ofPrometheus = body?.status === "error" && { detail: body.error, code: response.status === 401 ? "unauthorized" : body.errorType };
+  const problem = new Problem({ ...body, ...ofPrometheus, status: response.status });
   if (problem.code === "unauthorized" && login?.name && token === login.token) endLogin(login, problem.message);
   throw problem;
 }
@@ -234,7 +236,7 @@ const MAX_RESULT_BYTES = 256 << 20;
 export const RESULT_TOO_LARGE = "too_much_for_a_page";
 
 /** Longer than the gateway's default, since the user can cancel. Earlier releases allow no more. */
-const MAX_QUERY_MILLIS = 600_000;
+export const MAX_QUERY_MILLIS = 600_000;
 /** A request's timeout would override that of a SET. */
 const longTimeout = (text: string) => !/\bset\s+(\w+\s+)?statement_timeout\b/i.test(text) && { timeout_ms: MAX_QUERY_MILLIS };
 
@@ -321,7 +323,7 @@ export async function readAnswer(text: string, response: Response): Promise<Stat
 }
 
 /** Reads a body as text, up to the size that a page can hold. */
-async function readLimited(response: Response): Promise<string> {
+export async function readLimited(response: Response, hint = "Ask for fewer columns or rows, or save the result as a file."): Promise<string> {
   const parts: Uint8Array<ArrayBuffer>[] = [];
   let bytes = 0;
   const reader = response.body!.getReader();
@@ -330,7 +332,6 @@ async function readLimited(response: Response): Promise<string> {
     bytes += part.value.length;
     if (bytes > MAX_RESULT_BYTES) {
       await reader.cancel();
-      const hint = "Ask for fewer columns or rows, or save the result as a file.";
       throw new Problem({ status: 0, code: RESULT_TOO_LARGE, detail: "The result has more than 256 MiB, too much for a page.", hint });
     }
   }

@@ -72,7 +72,7 @@ export function App() {
     <DropZone>
       <Header />
       <div class="page" hidden={visiblePage !== "#query"}>
-        <QueryPage />
+        <QueryPage hash={fragment.value} />
       </div>
       {visiblePage === "#dashboards" && <DashboardsPage hash={fragment.value} />}
       {visiblePage === "#sources" && <SourcesPage />}

@@ -89,8 +89,6 @@ export function Chart({ answer, settings, title, onChange }: Props) {
 }
 
 interface PlotProps {
-  answer: QueryResult;
-  settings: ChartSettings;
   /** An axis of time covers at least this period. Dragging across it then calls `onZoom`. */
   period?: Period;
   onZoom?(period: Period): void;
@@ -98,19 +96,23 @@ interface PlotProps {
 }
 
 /** A chart without its controls. */
-export function ChartPlot({ answer, settings, period, onZoom, handle }: PlotProps) {
+export function ChartPlot({ answer, settings, ...props }: PlotProps & { answer: QueryResult; settings: ChartSettings }) {
   const chart = useMemo(() => buildChartData(answer, settings), [answer, settings]);
+  return <SeriesPlot chart={chart} shape={settings.shape} xLabel={settings.x === undefined ? "row" : answer.columns[settings.x]!.name} {...props} />;
+}
+
+export function SeriesPlot({ chart, shape, xLabel, period, onZoom, handle }: PlotProps & { chart: ChartData; shape: ChartShape; xLabel: string }) {
   const data = useMemo(() => [chart.x, ...chart.series.map((series) => series.values)] as uPlot.AlignedData, [chart]);
   const zoom = useRef(onZoom);
   zoom.current = onZoom;
   const hidden = useRef(new Set<string>()).current;
   const options = useMemo(() => {
-    const all = chartOptions(chart, settings.shape, settings.x === undefined ? "row" : answer.columns[settings.x]!.name);
+    const all = chartOptions(chart, shape, xLabel);
     keepHidden(all, hidden);
     if (period && chart.axis === "time") coverPeriod(all, period, (chosen) => zoom.current?.(chosen));
     return all;
   }, [chart, period, themeVersion.value]);
-  const label = `${SHAPES[settings.shape]} chart of ${chart.series.map((series) => series.name).join(", ")}, ${formatCount(chart.x.length)} points`;
+  const label = `${SHAPES[shape]} chart of ${chart.series.map((series) => series.name).join(", ")}, ${formatCount(chart.x.length)} points`;
   return (
     <>
       {chart.note && <p class="note">{chart.note}</p>}
@@ -125,7 +127,16 @@ type Options = Omit<uPlot.Options, "width" | "height">;
 function keepHidden(options: Options, hidden: Set<string>) {
   for (const series of options.series.slice(1)) series.show = !hidden.has(String(series.label));
   const remember = (plot: uPlot) => plot.series.forEach(({ label, show }) => (show ? hidden.delete(String(label)) : hidden.add(String(label))));
-  options.hooks = { ...options.hooks, setSeries: [remember] };
+  options.hooks = { ...options.hooks, setSeries: [remember, revealInLegend] };
+}
+
+/** Scrolls a long legend to the line under the pointer. */
+function revealInLegend(plot: uPlot, index: number | null) {
+  const legend = plot.root.querySelector<HTMLElement>(".u-legend")!;
+  const entry = legend.querySelectorAll(".u-series")[index ?? -1];
+  if (!entry || legend.matches(":hover")) return;
+  const [inner, outer] = [entry.getBoundingClientRect(), legend.getBoundingClientRect()];
+  if (inner.top < outer.top || inner.bottom > outer.bottom) legend.scrollTop += inner.top - outer.top;
 }
 
 /** Shows where a period has no rows, and lets the user choose a part of it. */

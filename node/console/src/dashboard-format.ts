@@ -2,9 +2,11 @@
 
 import type { Column } from "./api.ts";
 import type { ChartSettings, ChartShape } from "./chart-data.ts";
+import type { Query } from "./language.tsx";
 import { DEFAULT_RANGE, isRange, parseDuration, type TimeRange } from "./time-range.ts";
 
-const VERSION = 1;
+/** Version 2 added PromQL. */
+const VERSION = 2;
 /** The page is this many columns wide. */
 export const COLUMNS = 12;
 export const [MIN_WIDTH, MIN_HEIGHT, MAX_HEIGHT] = [2, 2, 16];
@@ -23,7 +25,9 @@ export interface SavedChart {
 export interface Panel {
   id: string;
   title: string;
-  sql: string;
+  /** A panel has one of these two. */
+  sql?: string;
+  promql?: string;
   view: PanelView;
   /** Without it, the chart is suggested from the result. */
   chart?: SavedChart;
@@ -40,7 +44,15 @@ export interface Dashboard {
   panels: Panel[];
 }
 
-export const newDashboard = (title: string, range = DEFAULT_RANGE): Dashboard => ({ version: VERSION, title, range, refresh: "off", panels: [] });
+export const newDashboard = (title: string, range = DEFAULT_RANGE): Dashboard => ({ version: 1, title, range, refresh: "off", panels: [] });
+
+export const queryOf = ({ sql, promql = "" }: Pick<Panel, "sql" | "promql">): Query => (sql === undefined ? { language: "promql", text: promql } : { language: "sql", text: sql });
+
+export const withQuery = ({ sql: _sql, promql: _promql, ...panel }: Panel, { language, text }: Query): Panel => ({ ...panel, [language]: text });
+
+/** A dashboard is stored with the oldest version that can hold it, so that earlier releases open what they can. */
+export const formatDashboard = (dashboard: Dashboard): string =>
+  JSON.stringify({ ...dashboard, version: dashboard.panels.every(({ sql }) => sql !== undefined) ? 1 : VERSION }, null, 2);
 
 export const usualSize = (view: PanelView) => (view === "number" ? { width: 3, height: 2 } : { width: 6, height: 5 });
 
@@ -68,7 +80,7 @@ const isBetween = (least: number, most: number) => (value: unknown) => Number.is
 const optional = (check: Checks[string]) => (value: unknown) => value === undefined || check(value);
 const wrongField = (value: unknown, checks: Checks) => Object.keys(checks).find((name) => !isObject(value) || !checks[name]!(value[name]));
 
-const DASHBOARD: Checks = { version: (value) => value === VERSION, title: isText, range: isRange, refresh: isRefresh, panels: Array.isArray };
+const DASHBOARD: Checks = { version: isBetween(1, VERSION), title: isText, range: isRange, refresh: isRefresh, panels: Array.isArray };
 const CHART: Checks = {
   shape: isOneOf(["line", "bar", "scatter"]),
   x: optional(isText),
@@ -78,7 +90,6 @@ const CHART: Checks = {
 const PANEL: Checks = {
   id: isText,
   title: isText,
-  sql: isText,
   view: isOneOf(Object.keys(PANEL_VIEWS)),
   chart: optional((value) => !wrongField(value, CHART)),
   width: isBetween(MIN_WIDTH, COLUMNS),
@@ -99,7 +110,8 @@ export function parseDashboard(text = ""): Dashboard | string {
   const dashboard = value as Dashboard;
   const ids = new Set<string>();
   for (const [index, panel] of dashboard.panels.entries()) {
-    const wrong = wrongField(panel, PANEL);
+    const isPromQL = panel?.sql === undefined && panel?.promql !== undefined;
+    const wrong = wrongField(panel, { ...PANEL, [isPromQL ? "promql" : "sql"]: isText });
     if (wrong) return `"${wrong}" of panel ${index + 1} is missing or invalid`;
     if (ids.has(panel.id)) return `panel ${index + 1} has the id of another`;
     ids.add(panel.id);

@@ -1,8 +1,8 @@
 // Shows one dashboard, and lets those who may write edit it.
 
 import { useEffect, useState } from "preact/hooks";
-import { copyToClipboard } from "./clipboard.ts";
-import { type Panel, usualSize, withPanel, withPanelAt } from "./dashboard-format.ts";
+import { CopyLink } from "./copy-link.tsx";
+import { type Panel, queryOf, usualSize, withPanel, withPanelAt } from "./dashboard-format.ts";
 import { DASHBOARDS, formatLink, type Link } from "./dashboard-link.ts";
 import { useEdits, useRounds } from "./dashboard-state.ts";
 import type { StoredDashboard } from "./dashboards-api.ts";
@@ -45,10 +45,11 @@ export function DashboardView({ stored, link }: { stored: StoredDashboard; link:
     const { width, height } = old && (old.view === "number") === (panel.view === "number") ? old : usualSize(panel.view);
     if (await save(withPanel(dashboard, { ...panel, width, height }))) setEdited(undefined);
   };
-  const openQuery = ({ sql, view }: Panel) => {
+  const openQuery = (panel: Panel) => {
+    const { text, language } = queryOf(panel);
     queryRange.value = range;
     // It is not run: there, it could write.
-    setView(openTab(sql), view === "chart" ? "chart" : "table");
+    setView(openTab(text, language), panel.view === "chart" ? "chart" : "table");
     location.hash = "#query";
   };
   const editsOf = (panel: Panel, index: number): PanelEdits => {
@@ -80,7 +81,7 @@ export function DashboardView({ stored, link }: { stored: StoredDashboard; link:
             {[...new Set([...REFRESHES, refresh])].map((every) => <option key={every} value={every}>{every === "off" ? "Off" : every}</option>)}
           </select>
         </div>
-        <CopyLink hash={formatLink(stored.id, range, refresh)} />
+        <CopyLink hash={formatLink(stored.id, range, refresh)} title="With this range and refresh, and without your token" />
         {canWrite.value && (
           <button type="button" class={isEditing ? "primary" : ""} onClick={() => setWantsEdit(!isEditing)}>
             {isEditing ? "Done" : <><Icon name="edit" /> Edit</>}
@@ -115,17 +116,5 @@ export function DashboardView({ stored, link }: { stored: StoredDashboard; link:
       </div>
       {edited && <PanelEditor panel={edited} range={range} problem={problem} onSave={(panel) => void savePanel(panel)} onClose={() => edit(undefined)} />}
     </main>
-  );
-}
-
-function CopyLink({ hash }: { hash: string }) {
-  const [copied, setCopied] = useState<string>();
-  // Not `location.href`: a proxy may have put credentials into it.
-  const url = location.origin + location.pathname + hash;
-  const copy = () => copyToClipboard(url).then(() => setCopied(hash), () => prompt("The link to this dashboard", url));
-  return (
-    <button type="button" title="With this range and refresh, and without your token" onClick={() => void copy()} onBlur={() => setCopied(undefined)}>
-      <Icon name="link" /> <span aria-live="polite">{copied === hash ? "Copied" : "Copy link"}</span>
-    </button>
   );
 }

@@ -1,7 +1,7 @@
 // Stores dashboards as keys. Every write names the revision that it is based on.
 
 import { asProblem, Problem } from "./api.ts";
-import { type Dashboard, parseDashboard } from "./dashboard-format.ts";
+import { type Dashboard, formatDashboard, parseDashboard } from "./dashboard-format.ts";
 import { changeKey, fetchKey, fetchKeys, type KeyValue } from "./keys-api.ts";
 
 const PREFIX = "console/dashboards/";
@@ -70,7 +70,7 @@ export class Conflict extends Problem {
 
 /** Replaces the version that was `seen`, and no other. */
 export async function saveDashboard(seen: StoredDashboard, dashboard: Dashboard): Promise<StoredDashboard> {
-  const { isDone, now } = await changeKey(PREFIX + seen.id, seen.entry, JSON.stringify(dashboard, null, 2)).catch(explain);
+  const { isDone, now } = await changeKey(PREFIX + seen.id, seen.entry, formatDashboard(dashboard)).catch(explain);
   if (!isDone) throw new Conflict(now);
   return { id: seen.id, entry: now, dashboard };
 }

@@ -1,4 +1,4 @@
-// The SQL editor: CodeMirror with completion for the tables, and marks for the current statement and the last error.
+// The query editor: CodeMirror with completion for SQL and PromQL, and marks for the current statement and the last error.
 
 import { acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap, closeCompletion, completionKeymap, completionStatus } from "@codemirror/autocomplete";
 import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
@@ -10,8 +10,11 @@ import { tags } from "@lezer/highlight";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { quoteIdentifier, sqlName, type Table } from "./api.ts";
 import { columnsAndFunctions } from "./completion.ts";
+import { type Language, LANGUAGES } from "./language.tsx";
+import { promqlLanguage } from "./promql-completion.ts";
 import { planSteps } from "./session.ts";
 import { type Span, splitStatements } from "./statements.ts";
+import type { TimeRange } from "./time-range.ts";
 
 /** CodeMirror expects single spaces between keywords. */
 const singleSpaced = (text: string) => text.replace(/\s+/g, " ");
@@ -36,7 +39,8 @@ const highlightStyle = HighlightStyle.define([
   { tag: tags.keyword, color: "var(--keyword)", fontWeight: "600" },
   { tag: [tags.string, tags.special(tags.string)], color: "var(--string)" },
   { tag: [tags.number, tags.bool, tags.null], color: "var(--number)" },
-  { tag: tags.typeName, color: "var(--type)" },
+  { tag: [tags.typeName, tags.labelName], color: "var(--type)" },
+  { tag: [tags.function(tags.variableName), tags.logicOperator], color: "var(--keyword)" },
   { tag: tags.comment, color: "var(--dim)", fontStyle: "italic" },
 ]);
 
@@ -63,9 +67,11 @@ const editorTheme = EditorView.theme({
     boxShadow: "var(--shadow)",
     overflow: "hidden",
   },
-  ".cm-tooltip-autocomplete > ul": { fontFamily: "var(--mono) !important", fontSize: "12.5px", maxHeight: "15em !important" },
+  ".cm-tooltip-autocomplete > ul": { fontFamily: "var(--mono) !important", fontSize: "12.5px", maxHeight: "15em !important", borderRadius: "7px" },
   ".cm-tooltip-autocomplete > ul > li": { padding: "3px 10px !important" },
   ".cm-tooltip-autocomplete > ul > li[aria-selected]": { background: "var(--accent) !important", color: "var(--on-accent) !important" },
+  ".cm-tooltip.cm-tooltip-autocomplete": { overflow: "visible" },
+  ".cm-tooltip.cm-completionInfo": { padding: "4px 10px", fontSize: "12.5px" },
   ".cm-completionDetail": { fontStyle: "normal", opacity: "0.75", marginLeft: "1.5em" },
 });
 
@@ -115,6 +121,7 @@ function sqlLanguage(tables: Table[]): Extension {
   return [
     sql({ dialect: duckdbDialect, schema, upperCaseKeywords: true }),
     duckdbDialect.language.data.of({ autocomplete: columnsAndFunctions(tables) }),
+    currentStatement,
   ];
 }
 
@@ -122,7 +129,10 @@ export interface EditorProps {
   /** The tab's id. If it changes, the editor shows `text`, or what it last had for that tab. */
   tab: number;
   text: string;
+  language: Language;
   tables: Table[];
+  /** PromQL completes the names and values of this time. */
+  range: TimeRange;
   errorSpan?: Span;
   hint: string;
   onChange(text: string): void;
@@ -145,6 +155,15 @@ export function Editor({ handle, ...props }: EditorProps & { handle: { current: 
   const shownTab = useRef(props.tab);
   const latest = useRef(props);
   latest.current = props;
+
+  const languageExtension = (): Extension => {
+    const { language, tables, hint } = latest.current;
+    return [
+      language === "sql" ? sqlLanguage(tables) : promqlLanguage(() => latest.current.range),
+      placeholder(hint),
+      EditorView.contentAttributes.of({ "aria-label": LANGUAGES[language], autocapitalize: "off", spellcheck: "false" }),
+    ];
+  };
 
   const createState = () => {
     const run = (view: EditorView) => {
@@ -178,14 +197,11 @@ export function Editor({ handle, ...props }: EditorProps & { handle: { current: 
         bracketMatching(),
         closeBrackets(),
         autocompletion({ icons: false }),
-        languageCompartment.of(sqlLanguage(latest.current.tables)),
+        languageCompartment.of(languageExtension()),
         syntaxHighlighting(highlightStyle),
         editorTheme,
         errorMark,
-        currentStatement,
         EditorView.lineWrapping,
-        placeholder(latest.current.hint),
-        EditorView.contentAttributes.of({ "aria-label": "SQL", autocapitalize: "off", spellcheck: "false" }),
         EditorView.updateListener.of((update) => {
           if (update.docChanged) latest.current.onChange(update.state.doc.toString());
         }),
@@ -218,8 +234,8 @@ export function Editor({ handle, ...props }: EditorProps & { handle: { current: 
   }, [props.tab]);
 
   useEffect(() => {
-    view.current!.dispatch({ effects: languageCompartment.reconfigure(sqlLanguage(props.tables)) });
-  }, [props.tables, props.tab]);
+    view.current!.dispatch({ effects: languageCompartment.reconfigure(languageExtension()) });
+  }, [props.tables, props.tab, props.language]);
 
   useEffect(() => {
     const effects: StateEffect<unknown>[] = [setErrorMark.of(props.errorSpan)];

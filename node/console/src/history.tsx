@@ -2,6 +2,7 @@
 
 import type { Signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
+import type { Language } from "./language.tsx";
 import { ModalDialog } from "./shortcuts.tsx";
 import { history, type HistoryEntry, recoverClosedTexts } from "./tabs.ts";
 import { formatMillis, formatQuantity } from "./values.ts";
@@ -11,7 +12,7 @@ function describeRun({ end, rows, millis }: HistoryEntry): string {
   return `${end ?? (rows === undefined ? "done" : formatQuantity(rows, "row"))} in ${formatMillis(millis)}`;
 }
 
-export function HistoryDialog({ open, onChoose }: { open: Signal<boolean>; onChoose(text: string): void }) {
+export function HistoryDialog({ open, onChoose }: { open: Signal<boolean>; onChoose(text: string, language?: Language): void }) {
   const [search, setSearch] = useState("");
   // Also when the page opens, before the tabs change.
   useEffect(() => recoverClosedTexts(), [open.value]);
@@ -28,11 +29,11 @@ export function HistoryDialog({ open, onChoose }: { open: Signal<boolean>; onCho
           </div>
           <ul class="history">
             {runs.map((run) => (
-              <li key={run.sql}>
-                <button type="button" onClick={() => { open.value = false; onChoose(run.sql); }}>
+              <li key={`${run.language} ${run.sql}`}>
+                <button type="button" onClick={() => { open.value = false; onChoose(run.sql, run.language); }}>
                   <pre>{run.sql.slice(0, 400)}</pre>
                   <small>
-                    {when.format(run.at)}, {describeRun(run)}
+                    {when.format(run.at)}, {run.language === "promql" && "PromQL, "}{describeRun(run)}
                   </small>
                 </button>
               </li>

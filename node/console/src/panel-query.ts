@@ -1,6 +1,7 @@
 // Runs a panel's query. Somebody else wrote it, and it runs with the viewer's token, so the gateway must not let it write.
 
 import { asProblem, JSON_HEADERS, Problem, type QueryResult, readAnswer, request } from "./api.ts";
+import { type Evaluation, type PromResult, runPromQL } from "./promql-api.ts";
 import { type Period, rangeParams } from "./time-range.ts";
 
 export const MAX_PANEL_ROWS = 10_000;
@@ -26,11 +27,11 @@ let running = 0;
 const waiting: (() => void)[] = [];
 
 /** Throws a `Problem`. Aborting the signal also cancels the query on the server. */
-export async function runPanelQuery(sql: string, period: Period, signal: AbortSignal): Promise<QueryResult> {
+async function inTurn<T>(signal: AbortSignal, act: (signal: AbortSignal) => Promise<T>): Promise<T> {
   if (running < MAX_RUNNING) running += 1;
   else await new Promise<void>((start) => waiting.push(start));
   try {
-    return await run(sql, period, AbortSignal.any([signal, AbortSignal.timeout(MAX_WAIT_MILLIS)]));
+    return await act(AbortSignal.any([signal, AbortSignal.timeout(MAX_WAIT_MILLIS)]));
   } catch (error) {
     throw ofPanel(asProblem(error));
   } finally {
@@ -39,3 +40,8 @@ export async function runPanelQuery(sql: string, period: Period, signal: AbortSi
     else running -= 1;
   }
 }
+
+export const runPanelQuery = (sql: string, period: Period, signal: AbortSignal): Promise<QueryResult> => inTurn(signal, (bounded) => run(sql, period, bounded));
+
+export const runPanelPromQL = (text: string, evaluation: Evaluation, period: Period, signal: AbortSignal): Promise<PromResult> =>
+  inTurn(signal, (bounded) => runPromQL(text, evaluation, period, TIMEOUT_MILLIS, bounded));

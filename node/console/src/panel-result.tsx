@@ -4,10 +4,13 @@ import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { asProblem, type Problem, type QueryResult } from "./api.ts";
 import { suggestChart } from "./chart-data.ts";
 import { Chart, ChartPlot, NoChart } from "./chart.tsx";
-import { type Panel, type SavedChart, toChartSettings, toSavedChart } from "./dashboard-format.ts";
+import { type Panel, type PanelView, type SavedChart, toChartSettings, toSavedChart } from "./dashboard-format.ts";
 import { Grid } from "./grid.tsx";
-import { MAX_PANEL_ROWS, runPanelQuery } from "./panel-query.ts";
+import type { Query } from "./language.tsx";
+import { MAX_PANEL_ROWS, runPanelPromQL, runPanelQuery } from "./panel-query.ts";
 import { ProblemBox } from "./problem.tsx";
+import type { PromResult } from "./promql-api.ts";
+import { PromView } from "./promql-view.tsx";
 import { type Period, rangeParameters } from "./time-range.ts";
 import { formatCount, formatHeadline, kindOf } from "./values.ts";
 
@@ -22,29 +25,35 @@ interface Loaded {
   answer?: QueryResult;
   /** The period of the answer, if its query depends on one. */
   period?: Period;
+  promql?: PromResult;
   problem?: Problem;
   isLoading?: boolean;
 }
 
 /** The last result stays until the next one is there. */
-export function usePanelQuery(sql: string, round: Round): Loaded {
+export function usePanelQuery({ language, text }: Query, view: PanelView, round: Round): Loaded {
+  const evaluation = language === "sql" ? undefined : view === "chart" ? "range" : "instant";
+  const key = `${evaluation} ${text}`;
   const [loaded, setLoaded] = useState<Loaded>({});
-  const running = useRef<{ sql: string; stop: AbortController } | undefined>(undefined);
+  const running = useRef<{ key: string; stop: AbortController } | undefined>(undefined);
   useEffect(() => {
-    if (round.isAutomatic && running.current?.sql === sql) return;
+    if (round.isAutomatic && running.current?.key === key) return;
     running.current?.stop.abort();
-    if (!sql.trim()) return setLoaded({});
+    if (!text.trim()) return setLoaded({});
     const stop = new AbortController();
-    running.current = { sql, stop };
+    running.current = { key, stop };
     setLoaded((last) => ({ ...last, isLoading: true }));
     const end = (result: Loaded) => {
       if (stop.signal.aborted) return;
       running.current = undefined;
       setLoaded(result);
     };
-    const period = rangeParameters(sql).includes("from") ? round.period : undefined;
-    runPanelQuery(sql, round.period, stop.signal).then((answer) => end({ answer, period }), (error: unknown) => end({ problem: asProblem(error) }));
-  }, [sql, round]);
+    const load = async (): Promise<Loaded> => {
+      if (evaluation) return { promql: await runPanelPromQL(text, evaluation, round.period, stop.signal) };
+      return { answer: await runPanelQuery(text, round.period, stop.signal), period: rangeParameters(text).includes("from") ? round.period : undefined };
+    };
+    load().then(end, (error: unknown) => end({ problem: asProblem(error) }));
+  }, [key, round]);
   useEffect(() => () => running.current?.stop.abort(), []);
   return loaded;
 }
@@ -58,8 +67,9 @@ interface Props {
 }
 
 export function PanelResult(props: Props) {
-  const { answer, problem } = props.loaded;
+  const { answer, promql, problem } = props.loaded;
   if (problem) return <div class="scrolls" tabIndex={0}><ProblemBox problem={problem} /></div>;
+  if (promql) return <PromView result={promql} title={props.panel.title} asNumber={props.panel.view === "number"} onZoom={props.onZoom} />;
   if (!answer) return null;
   return (
     <>

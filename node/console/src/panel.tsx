@@ -1,7 +1,7 @@
 // A panel in a dashboard's grid, with the controls that move and resize it.
 
 import { useRef, useState } from "preact/hooks";
-import { COLUMNS, MAX_HEIGHT, MIN_HEIGHT, MIN_WIDTH, type Panel } from "./dashboard-format.ts";
+import { COLUMNS, MAX_HEIGHT, MIN_HEIGHT, MIN_WIDTH, type Panel, queryOf } from "./dashboard-format.ts";
 import { Icon, type IconName } from "./icon.tsx";
 import { PanelResult, type Round, usePanelQuery } from "./panel-result.tsx";
 import type { Period } from "./time-range.ts";
@@ -31,7 +31,7 @@ interface Props {
 }
 
 export function PanelCard({ panel, round, edits, onOpen, onZoom }: Props) {
-  const loaded = usePanelQuery(panel.sql, round);
+  const loaded = usePanelQuery(queryOf(panel), panel.view, round);
   const [draggedSize, setDraggedSize] = useState<Size>();
   const [isTarget, setTarget] = useState(false);
   const { width, height } = draggedSize ?? panel;

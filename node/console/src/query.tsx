@@ -7,28 +7,35 @@ import { catalog } from "./catalog.ts";
 import { Editor, type EditorHandle } from "./editor.tsx";
 import { HistoryDialog } from "./history.tsx";
 import { Icon } from "./icon.tsx";
+import { LanguageChoice } from "./language.tsx";
 import { persistentSignal } from "./persistent-signal.ts";
 import { MODIFIER_KEY } from "./shortcuts.tsx";
 import { LoadDialog } from "./load.tsx";
+import { parseQueryLink, QUERY } from "./promql-link.ts";
+import { PromStart } from "./promql-start.tsx";
 import { RangePicker } from "./range-picker.tsx";
 import { Results } from "./results.tsx";
 import { Sidebar } from "./sidebar.tsx";
 import { StartScreen } from "./start.tsx";
 import { openVault } from "./storage.ts";
 import { suggestQuery } from "./suggested-query.ts";
-import { cancel, closeTab, currentOutcome, currentTab, openTab, outcomes, queryRange, runInNewTab, runSelection, selectTab, setSettings, setText, setView, tabs, title, type View } from "./tabs.ts";
+import { cancel, closeTab, currentOutcome, currentTab, followLink, openTab, outcomes, queryRange, runInNewTab, runSelection, selectTab, setLanguage, setRange, setSettings, setText, setView, tabs, title, type View } from "./tabs.ts";
 import { rangeParameters } from "./time-range.ts";
 
 /** The editor's share of the height, in percent. */
 const editorShare = persistentSignal(openVault, "editor-share", 38);
 
-export function QueryPage() {
+const openEmptyTab = () => openTab("", currentTab.value.language);
+
+export function QueryPage({ hash }: { hash: string }) {
   const editor = useRef<EditorHandle | undefined>(undefined);
   const historyOpen = useSignal(false);
   const sidebarOpen = useSignal(false);
   const tab = currentTab.value;
   const result = currentOutcome.value;
-  const settings = Object.values(tab.settings ?? {});
+  const { language = "sql" } = tab;
+  const isPromQL = language === "promql";
+  const settings = isPromQL ? [] : Object.values(tab.settings ?? {});
 
   const showRows = (table: Table) => runInNewTab(`-- ${table.name}\nSELECT *\nFROM ${sqlName(table)}\nLIMIT 1000`, "table");
   const showChart = async (table: Table) => {
@@ -37,6 +44,14 @@ export function QueryPage() {
     if (query) runInNewTab(query, "chart");
     else showRows(table);
   };
+
+  useEffect(() => {
+    const link = parseQueryLink(hash);
+    if (!link) return;
+    followLink(link);
+    // From here on, the tab has the query. A reload must not undo what the user does with it.
+    location.replace(QUERY);
+  }, [hash]);
 
   useEffect(() => {
     const onKey = (event: KeyboardEvent) => {
@@ -54,7 +69,7 @@ export function QueryPage() {
     const show = (view: View) => () => setView(currentTab.value.id, view);
     const escape = () => currentOutcome.value?.state === "running" && cancel(currentTab.value.id) === undefined;
     const altShortcuts: Record<string, () => unknown> = {
-      KeyN: () => (openTab(), editor.current?.focus()),
+      KeyN: () => (openEmptyTab(), editor.current?.focus()),
       KeyW: () => closeTab(currentTab.value.id),
       ArrowLeft: () => switchTab(-1),
       ArrowRight: () => switchTab(1),
@@ -82,7 +97,8 @@ export function QueryPage() {
           <button type="button" class="quiet narrow" aria-expanded={sidebarOpen.value} onClick={() => (sidebarOpen.value = !sidebarOpen.value)}><Icon name="table" /> Tables</button>
           <Tabs />
           <span class="spring" />
-          {rangeParameters(tab.text).length > 0 && <RangePicker range={queryRange.value} onChange={(range) => (queryRange.value = range)} />}
+          {(isPromQL || rangeParameters(tab.text).length > 0) && <RangePicker range={queryRange.value} onChange={setRange} />}
+          <LanguageChoice language={language} onChange={(chosen) => { setLanguage(tab.id, chosen); editor.current?.focus(); }} />
           <button type="button" class="quiet" title="History (Alt H)" onClick={() => (historyOpen.value = true)}><Icon name="history" /> <span class="wide">History</span></button>
           {result?.state === "running" ? (
             <button type="button" onClick={() => cancel(tab.id)}>Cancel <kbd>Esc</kbd></button>
@@ -94,9 +110,11 @@ export function QueryPage() {
           handle={editor}
           tab={tab.id}
           text={tab.text}
+          language={language}
           tables={catalog.value ?? []}
+          range={queryRange.value}
           errorSpan={result?.state === "failed" ? result.errorSpan : undefined}
-          hint={catalog.value?.length ? `SELECT … FROM ${sqlName(catalog.value[0]!)}` : "SELECT 42"}
+          hint={isPromQL ? "sum by (job) (rate(http_requests_total[5m]))" : catalog.value?.length ? `SELECT … FROM ${sqlName(catalog.value[0]!)}` : "SELECT 42"}
           onChange={(text) => setText(tab.id, text)}
           onRun={(selection) => void runSelection(currentTab.value.id, selection)}
         />
@@ -107,9 +125,9 @@ export function QueryPage() {
             <button type="button" class="quiet" onClick={() => setSettings(tab.id, {})}>Reset</button>
           </p>
         )}
-        {result ? <Results key={tab.id} tab={tab} outcome={result} /> : <StartScreen onRows={showRows} onChart={(table) => void showChart(table)} />}
+        {result ? <Results key={tab.id} tab={tab} outcome={result} /> : isPromQL ? <PromStart /> : <StartScreen onRows={showRows} onChart={(table) => void showChart(table)} />}
       </main>
-      <HistoryDialog open={historyOpen} onChoose={(text) => { openTab(text); editor.current?.focus(); }} />
+      <HistoryDialog open={historyOpen} onChoose={(text, itsLanguage) => { openTab(text, itsLanguage); editor.current?.focus(); }} />
       <LoadDialog onRows={showRows} onChart={(table) => void showChart(table)} />
     </div>
   );
@@ -132,7 +150,7 @@ function Tabs() {
           </li>
         );
       })}
-      <li><button type="button" class="quiet" aria-label="New tab" title="New tab (Alt N)" onClick={() => openTab()}><Icon name="plus" /></button></li>
+      <li><button type="button" class="quiet" aria-label="New tab" title="New tab (Alt N)" onClick={openEmptyTab}><Icon name="plus" /></button></li>
     </ul>
   );
 }

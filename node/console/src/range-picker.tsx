@@ -29,7 +29,7 @@ export function RangePicker({ range, onChange }: Props) {
   };
   return (
     <>
-      <button type="button" class="range" aria-label={`Time range: ${describe(range)}`} title="The time range: $from and $to" onClick={() => setOpen(true)}>
+      <button type="button" class="range" aria-label={`Time range: ${describe(range)}`} title="The time range. In SQL, it is $from and $to." onClick={() => setOpen(true)}>
         <Icon name="clock" /> <span>{describe(range)}</span>
       </button>
       <ModalDialog open={isOpen} title="Time range" onClose={() => setOpen(false)}>

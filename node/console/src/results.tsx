@@ -14,6 +14,7 @@ import { Icon } from "./icon.tsx";
 import { Notes } from "./load-form.tsx";
 import { isAnalyzedPlan, Plan } from "./plan.tsx";
 import { ProblemBox } from "./problem.tsx";
+import { PromBar, PromResults } from "./promql-results.tsx";
 import { isOneQuery, isReadOnly, isRemoval } from "./session.ts";
 import { ModalDialog } from "./shortcuts.tsx";
 import { Summary } from "./summary.tsx";
@@ -38,11 +39,14 @@ function OutcomeView({ tab, outcome }: { tab: Tab; outcome: Outcome }) {
     case "cancelled":
       return (
         <p class="empty">
-          Cancelled after {formatMillis(outcome.millis)}. {cancelNote(outcome.sql)}
+          Cancelled after {formatMillis(outcome.millis)}. {tab.language === "promql" ? "The gateway has stopped the query." : cancelNote(outcome.sql)}
         </p>
       );
     case "failed":
+      if (tab.language === "promql") return <><PromBar tab={tab} /><ProblemBox problem={outcome.problem} /></>;
       return <Failed tab={tab} outcome={outcome} />;
+    case "evaluated":
+      return <PromResults tab={tab} outcome={outcome} />;
     case "answered":
       if (isRows(outcome.answer)) return <RowsResult tab={tab} answer={outcome.answer} sql={outcome.sql} params={outcome.params} />;
       return <ChangeResult answer={outcome.answer} />;

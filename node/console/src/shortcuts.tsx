@@ -11,7 +11,7 @@ export const MODIFIER_KEY = /Mac|iP(hone|ad)/.test(navigator.platform) ? "⌘" :
 const SHORTCUTS: [string, string][] = [
   [`${MODIFIER_KEY} Enter`, "Run the statement at the cursor, or what is selected"],
   ["Esc", "Cancel the running statement"],
-  [`${MODIFIER_KEY} Space`, "Complete: tables, columns, functions"],
+  [`${MODIFIER_KEY} Space`, "Complete: tables, columns, metrics, labels, functions"],
   ["Alt N", "New tab"],
   ["Alt W", "Close the tab"],
   ["Alt ← Alt →", "Previous tab, next tab"],

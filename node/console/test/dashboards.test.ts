@@ -34,7 +34,7 @@ test("a value that is no dashboard says why", () => {
   const good = dashboardOf([{}]);
   const reasons = new Map<unknown, string>([
     [null, '"version" is missing or invalid'],
-    [{ ...good, version: 2 }, "its version 2 needs a newer release"],
+    [{ ...good, version: 3 }, "its version 3 needs a newer release"],
     [{ ...good, range: { from: 1 } }, '"range" is missing or invalid'],
     [{ ...good, panels: [null] }, '"id" of panel 1 is missing or invalid'],
     [dashboardOf([{}, { width: 1e9 }]), '"width" of panel 2 is missing or invalid'],

@@ -9,7 +9,7 @@ export const KEY = "console/dashboards/ops";
 
 export const dashboardOf = (panels: Partial<Panel>[]): Dashboard => ({
   ...newDashboard("Operations"),
-  panels: panels.map((panel, index) => ({ id: `p${index}`, title: `Panel ${index}`, sql: "SELECT 42", view: "table", width: 4, height: 3, ...panel })),
+  panels: panels.map((panel, index) => ({ id: `p${index}`, title: `Panel ${index}`, ...(panel.promql === undefined && { sql: "SELECT 42" }), view: "table", width: 4, height: 3, ...panel })),
 });
 
 export const panelOf = (page: Page, name: string) => page.getByRole("article", { name, exact: true });

@@ -9,6 +9,7 @@ import type { Column, Table, Value } from "../src/api.ts";
 import type { KeyValue } from "../src/keys-api.ts";
 import { type SystemTables, readSystemTable, sampleActivity } from "./activity.ts";
 import { handleKeys, sampleKeys } from "./keys.ts";
+import { type FakeMetrics, handlePrometheus, sampleMetrics } from "./prometheus.ts";
 import { type FakeQueues, handleQueues, sampleQueues } from "./queues.ts";
 
 export const TOKEN = "local-dev-token-123";
@@ -76,6 +77,7 @@ export interface FakeGateway {
   tables: FakeTable[];
   queues: FakeQueues;
   keys: KeyValue[];
+  metrics: FakeMetrics;
   systemTables: SystemTables;
   /** About other gateways that do not answer. */
   notes?: string[];
@@ -87,7 +89,7 @@ export interface FakeGateway {
 /** Serves the page below `prefix`, like an Ingress path. */
 export async function startFakeGateway({ port = 0, prefix = "", empty = false } = {}): Promise<FakeGateway> {
   const page = await files();
-  const gateway: FakeGateway = { url: "", statements: [], cancelled: 0, writes: [], tables: empty ? [] : [flights(), readings()], queues: empty ? { queues: [], jobs: [] } : sampleQueues(), keys: empty ? [] : sampleKeys(), systemTables: sampleActivity(), server: createServer() };
+  const gateway: FakeGateway = { url: "", statements: [], cancelled: 0, writes: [], tables: empty ? [] : [flights(), readings()], queues: empty ? { queues: [], jobs: [] } : sampleQueues(), keys: empty ? [] : sampleKeys(), metrics: { series: empty ? [] : sampleMetrics(), requests: [], cancelled: 0 }, systemTables: sampleActivity(), server: createServer() };
   const begun = Date.now();
   gateway.server.on("request", (request, response) => {
     void answer(request, response).catch((error: unknown) => {
@@ -109,6 +111,7 @@ export async function startFakeGateway({ port = 0, prefix = "", empty = false } 
       return problem(response, 401, "unauthorized", "the token is not known here", { hint: "send a token of this cluster as `Authorization: Bearer TOKEN`" });
     }
     const body = await bodyOf(request);
+    if (path.startsWith("/api/v1/")) return handlePrometheus(gateway.metrics, path.slice(8), new URLSearchParams(body.toString() || url.search), response);
     if (isReader && request.method !== "GET" && path !== "/v1/sql") return problem(response, 403, "forbidden", "this needs a token of the role write");
     const named = /^\/v1\/tables\/([^/]+)(\/rows)?$/.exec(path);
     const held = named && gateway.tables.find(({ table }) => table.name === named[1]);

@@ -12,6 +12,7 @@ import type { Browser, Locator } from "playwright-core";
 import { assertAccessible, launch, openConsole, runStatement, signIn, skip as noBrowser } from "./browser.ts";
 import { dashboardOf, KEY, openDashboard, panelOf } from "./dashboards.ts";
 import { TOKEN } from "./gateway.ts";
+import { complete, editorOf, runPromQL, switchToPromQL } from "./promql.ts";
 import { freeBlock, stop, untilReady } from "./process.ts";
 
 const program = process.env.RAFTDUCK;
@@ -427,6 +428,39 @@ test("a token sees as much of a dashboard as its limits allow", { skip }, async 
   await panelOf(guest, "Panel 1").getByRole("alert").filter({ hasText: /^there is no table/ }).waitFor();
   const limited = await openWith("only-some-tables");
   await limited.getByRole("alert").filter({ hasText: "needs keys=console/dashboards/" }).waitFor();
+});
+
+test("PromQL completes, draws and saves the metrics that OpenTelemetry sent", { skip }, async () => {
+  const { page, errors } = await openConsole(browser, url);
+  await signIn(page);
+  await switchToPromQL(page);
+  await page.getByText("There are no metrics that you may read yet").waitFor();
+  const points = (pod: string, asDouble: number) =>
+    [20, 40, 60].map((age) => ({ timeUnixNano: `${Date.now() - age * 1000}000000`, asDouble, attributes: [{ key: "k8s.pod", value: { stringValue: pod } }] }));
+  const metrics = [{ name: "queue.depth", gauge: { dataPoints: [...points('a"b', 3), ...points("c", 4)] } }];
+  const body = JSON.stringify({ resourceMetrics: [{ scopeMetrics: [{ metrics }] }] });
+  const sent = await fetch(`${url}/v1/metrics`, { method: "POST", body, headers: { authorization: `Bearer ${TOKEN}`, "content-type": "application/json" } });
+  assert.ok(sent.ok, await sent.text());
+  await page.getByRole("button", { name: "Look again" }).click();
+  await page.getByRole("button", { name: "queue.depth" }).click();
+  await page.getByRole("img", { name: /^Line chart of k8s.pod=.*k8s.pod=/ }).waitFor();
+  await page.keyboard.press("Alt+1");
+  await editorOf(page).fill("");
+  await complete(page, "queue.d", "queue.depth");
+  await page.keyboard.press("ArrowLeft");
+  await complete(page, ",k8", "k8s.pod");
+  await complete(page, '="a', 'a"b');
+  assert.equal(await editorOf(page).innerText(), String.raw`{"queue.depth","k8s.pod"="a\"b"}`);
+  await page.keyboard.press("Control+Enter");
+  await page.getByText(/^1 series in/).waitFor();
+  await runPromQL(page, "sum(");
+  assert.doesNotMatch(await page.getByRole("alert").innerText(), /HTTP status/);
+  await runPromQL(page, '# Depth\nsum(max_over_time({"queue.depth"}[$__range]))');
+  await page.getByRole("button", { name: "Add to dashboard" }).click();
+  await page.getByLabel("Name of the dashboard").fill("Queues");
+  await page.getByRole("button", { name: "Add", exact: true }).click();
+  await panelOf(page, "Depth").getByText("7", { exact: true }).waitFor();
+  assert.deepEqual(errors, []);
 });
 
 test("a failed source shows its error, and can be resumed", { skip }, async () => {
