@@ -102,6 +102,8 @@ pub enum Feature {
     JoinedRollups,
     /// The table function [`crate::promql::FUNCTION`], which a view may call.
     Promql,
+    /// Views that call TimescaleDB's functions.
+    TimescaleViews,
     /// Workers take the call Load.
     DelegatedWrites,
     /// Workers have the functions for sketches, such as `percentile_agg`.
@@ -150,6 +152,7 @@ impl Feature {
             | Self::DataRoles
             | Self::Promql
             | Self::JoinedRollups
+            | Self::TimescaleViews
             | Self::DelegatedWrites
             | Self::Sketches
             | Self::Relaxations

@@ -31,6 +31,7 @@ pub(crate) mod parser;
 mod sequence;
 mod show;
 mod target;
+mod timescale;
 mod types;
 mod with;
 

@@ -27,6 +27,7 @@ mod macros;
 mod promql;
 mod qualify;
 mod relation;
+mod timescale;
 
 pub use columns::quote_stars;
 use lookup::Lookup;
@@ -79,6 +80,8 @@ pub struct Resolution {
     /// The tables and views that it names, also through others.
     pub names: BTreeSet<String>,
     pub promql_calls: Vec<PromqlCall>,
+    /// Whether a function of TimescaleDB was rewritten.
+    pub calls_timescale: bool,
 }
 
 /// Rewrites the tree so that it names only tables, by their flat names.
@@ -116,6 +119,7 @@ fn resolve_in<E: Environment>(
         names: BTreeSet::new(),
         readers,
         promql_calls: Vec::new(),
+        calls_timescale: false,
         filtered_tables: 0,
         expanding: Vec::new(),
         parsed: HashMap::new(),
@@ -144,6 +148,7 @@ fn resolve_in<E: Environment>(
         is_guarded,
         names: resolver.names,
         promql_calls: resolver.promql_calls,
+        calls_timescale: resolver.calls_timescale,
     })
 }
 
@@ -164,6 +169,7 @@ struct Resolver<'a, E> {
     /// Those who read the materialized views around the current node. Their policies apply too.
     readers: Vec<Arc<Rights>>,
     promql_calls: Vec<PromqlCall>,
+    calls_timescale: bool,
     /// How often policies have applied.
     filtered_tables: usize,
     /// The views and the guarded tables around the current node, each with the rights within it.
@@ -276,7 +282,8 @@ impl<'a, E: Environment> Resolver<'a, E> {
             let is_start = changes::is_start(&node.from);
             changes::in_commit_order(node, is_start);
         }
-        Ok(guarded.iter().try_for_each(|guarded| guarded.complete(node))?)
+        guarded.iter().try_for_each(|guarded| guarded.complete(node))?;
+        self.timescale(node)
     }
 
     /// DuckDB names a result column after its expression, so an item that changes gets its old text as its alias.

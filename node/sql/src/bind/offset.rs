@@ -111,6 +111,7 @@ impl<'a> OffsetTexts<'a> {
             "arg_max" | "arg_min" | "argmax" | "argmin" | "max_by" | "min_by" | "mode" | "median" | "arbitrary" => {
                 Ok(values.first().map_or(KnownType::Other, |value| self.kind(value)))
             }
+            "arg_max_null" | "arg_min_null" => Ok(values.first().map_or(KnownType::Other, |value| self.kind(value))),
             "unnest" => Ok(values.first().map_or(KnownType::Other, |list| self.kind(list).part(""))),
             _ => Ok(KnownType::Other),
         }

@@ -231,6 +231,9 @@ impl Parser<'_> {
                 return self.end(CatalogStatement::AlterView { name, if_exists, is_invoker }.into()).map(Some);
             }
             if kind == ObjectKind::View {
+                if let Some(statement) = self.alter_continuous_aggregate()? {
+                    return Ok(Some(statement));
+                }
                 return Err(self.refuse("this change of a view", "use CREATE OR REPLACE [MATERIALIZED] VIEW"));
             }
             if self.take_words(&["SET", "SCHEMA"]) {

@@ -113,6 +113,11 @@ impl Parser<'_> {
     fn create_extension(&mut self) -> Result<CatalogStatement, HeadError> {
         self.take_phrase("IF NOT EXISTS");
         let name = self.name("an extension's name")?;
+        if ["timescaledb", "timescaledb_toolkit"].iter().any(|known| name.eq_ignore_ascii_case(known)) {
+            self.at = self.tokens.len();
+            let notice = "CREATE EXTENSION has no effect: TimescaleDB's common functions are built in";
+            return Ok(CatalogStatement::Ignored { tag: "CREATE EXTENSION", notice });
+        }
         let built_in = ["pg_stat_statements", "pgcrypto", "plpgsql", "uuid-ossp"];
         if !built_in.iter().any(|known| name.eq_ignore_ascii_case(known)) {
             return Err(self

@@ -16,6 +16,8 @@ pub struct CreateMaterializedView {
     /// None for incremental where the query allows it, and manual otherwise.
     pub refresh: Option<RefreshOption>,
     pub keeps_history: bool,
+    /// Whether it keeps a history if its query allows that, as a continuous aggregate of TimescaleDB does.
+    pub prefers_history: bool,
     /// The table of a join whose new rows cost only themselves. None if the planner chooses it.
     pub large_table: Option<String>,
     /// False after WITH NO DATA.
@@ -33,7 +35,7 @@ impl Parser<'_> {
     /// Parses the rest of a CREATE MATERIALIZED VIEW after these words.
     pub(super) fn create_materialized_view(&mut self, modifiers: Modifiers) -> Result<ParsedStatement, HeadError> {
         let ((name, existing), aliases) = (self.new_name(modifiers)?, self.column_aliases()?);
-        let (mut refresh, mut keeps_history) = (None, false);
+        let (mut refresh, mut history, mut is_continuous) = (None, None, false);
         let mut large_table = None;
         if self.take("WITH") {
             self.option_list(|parser| {
@@ -42,7 +44,9 @@ impl Parser<'_> {
                 } else if parser.take("LARGE_TABLE") {
                     large_table = Some(parser.option_value()?);
                 } else if parser.take("KEEP_HISTORY") {
-                    keeps_history = parser.switch()?;
+                    history = Some(parser.switch()?);
+                } else if parser.is_timescale_option() {
+                    is_continuous |= parser.timescale_option()?;
                 } else {
                     return Err(parser.refuse(
                         "this option of a materialized view",
@@ -52,14 +56,27 @@ impl Parser<'_> {
                 Ok(())
             })?;
         }
+        if is_continuous && *refresh.get_or_insert(RefreshOption::Incremental) != RefreshOption::Incremental {
+            return Err(self.refuse("a continuous aggregate that is not incremental", "leave one of the options out"));
+        }
+        let (keeps_history, prefers_history) = (history == Some(true), is_continuous && history.is_none());
         self.expect_word("AS")?;
         if !self.is_query() {
             return Err(self.syntax_error("a query"));
         }
         let is_end = |parser: &mut Self| parser.data_clause().is_some() && parser.peek().is_none();
         let (sql, with_data) = (self.text_until("a query", is_end)?, self.data_clause().unwrap_or(true));
-        let view =
-            CreateMaterializedView { name, aliases, sql, existing, refresh, keeps_history, large_table, with_data };
+        let view = CreateMaterializedView {
+            name,
+            aliases,
+            sql,
+            existing,
+            refresh,
+            keeps_history,
+            prefers_history,
+            large_table,
+            with_data,
+        };
         self.end(ParsedStatement::CreateMaterializedView(view))
     }
 

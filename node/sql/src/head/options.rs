@@ -29,6 +29,10 @@ impl Parser<'_> {
     }
 
     pub(super) fn table_option(&mut self, has_value: bool, changes: &mut OptionChanges) -> Result<(), HeadError> {
+        if self.is_timescale_option() {
+            const ADVICE: &str = "leave it out, since every table is partitioned and compressed; sort_key orders its rows";
+            return Err(self.refuse("TimescaleDB's option of a table", ADVICE));
+        }
         let Some(name) = OPTION_NAMES.into_iter().find(|name| self.is(name)) else {
             const ADVICE: &str =
                 "there are sort_key, retention, retention_column, evolve and history, and replicated for a new table";
@@ -60,7 +64,7 @@ impl Parser<'_> {
         Ok(is_invoker)
     }
 
-    fn switch_value(&mut self) -> Result<bool, HeadError> {
+    pub(super) fn switch_value(&mut self) -> Result<bool, HeadError> {
         let value = self.peek().map(|token| token.name_or_text().unwrap_or_else(|| token.text.to_owned()));
         let is_on = match value.unwrap_or_default().to_ascii_lowercase().as_str() {
             "true" | "on" | "yes" | "1" => true,

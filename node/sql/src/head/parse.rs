@@ -47,6 +47,10 @@ impl Parser<'_> {
             "UPDATE" => return self.update(with),
             "MERGE" => return self.merge(with),
             "TRUNCATE" => return self.truncate(),
+            "CALL" => match self.timescale_call()? {
+                Some(statement) => return Ok(statement),
+                None => self.at = 0,
+            },
             "DESCRIBE" | "DESC" => return self.describe(),
             "SHOW" => match self.show_catalog()? {
                 Some(statement) => return Ok(statement),

@@ -23,6 +23,8 @@ use crate::node::{reference, rename_table, select, statement, subquery, table};
 use crate::sketches::replace_approximations;
 use crate::tree::Tree;
 
+mod instants;
+
 /// Functions that may use the session's time zone although no argument has one.
 const ZONED_FUNCTIONS: [&str; 6] =
     ["make_timestamptz", "strptime", "time_bucket", "timezone", "to_timestamp", "try_strptime"];
@@ -183,5 +185,5 @@ fn ignores_zone(value: &Expr, tables: &[&Table]) -> bool {
             || kind.ends_with("WITH TIME ZONE")
             || !is_plain_bucket && ZONED_FUNCTIONS.iter().any(|name| node.calls(name))
     };
-    value.is_column() || !value.has(is_zoned)
+    value.is_column() || !value.has(is_zoned) || instants::is_instant(value, tables)
 }

@@ -81,6 +81,10 @@ pub(super) fn merge(call: &Expr) -> Option<Merge> {
             let best = with_arguments(Function { filter, ..aggregate.clone() }, vec![Expr::clone(by); 2]);
             Merge { parts: vec![call.clone(), Expr::new(best)], whole: of_parts }
         }
+        ("arg_max_null" | "arg_min_null", [_, by]) => {
+            let best = with_arguments(aggregate.clone(), vec![Expr::clone(by); 2]);
+            Merge { parts: vec![call.clone(), Expr::new(best)], whole: of_parts }
+        }
         // With a column as its size, a sketch could depend on how the stores group.
         ("hyperloglog", [size, _]) if size.has(Expr::is_column) => return None,
         ("hyperloglog", [_, _]) | ("percentile_agg" | "rollup", [_]) => {

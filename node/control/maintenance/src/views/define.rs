@@ -48,12 +48,13 @@ impl Definer<'_> {
             Some(RefreshOption::Incremental) | None => match self.incremental(head.large_table.clone()).await? {
                 Ok((incremental, columns)) => {
                     self.check_join(head, &incremental)?;
-                    if head.keeps_history {
+                    let keeps_history = head.keeps_history || head.prefers_history && self.offer_history(&incremental);
+                    if keeps_history {
                         // The table cannot be dropped or altered freely afterwards.
                         self.work.authorize_definition(&incremental.source)?;
                     }
-                    let history = head.keeps_history.then(History::default);
-                    let columns = head.keeps_history.then(|| with_batch(columns));
+                    let history = keeps_history.then(History::default);
+                    let columns = keeps_history.then(|| with_batch(columns));
                     return Ok((Refresh::Incremental(Incremental { history, ..incremental }), columns));
                 }
                 Err(reason) if needs_incremental || head.refresh.is_some() => {
@@ -74,6 +75,23 @@ impl Definer<'_> {
             true,
         )?;
         Ok((Refresh::Complete { interval }, None))
+    }
+
+    /// Whether a continuous aggregate can keep a history. Its creator learns what follows from that.
+    fn offer_history(&self, incremental: &Incremental) -> bool {
+        let (notices, is_possible) = (&self.work.asked.call.notices, incremental.joined.is_empty());
+        if is_possible {
+            notices.add(
+                "the view goes on counting the rows that its table's retention deletes, so that table cannot be dropped \
+                 before it; WITH (keep_history = false) turns that off",
+            );
+        } else {
+            notices.warn(
+                "unlike in TimescaleDB, a view of a join loses the rows that a table's retention deletes: to keep them, \
+                 roll the large table up by its join keys, and join that view in a plain one",
+            );
+        }
+        is_possible
     }
 
     /// Refuses the history of a join, and tells which table was taken for the large one.

@@ -12,6 +12,11 @@ CREATE MACRO "percentile_cont asc"($shares array, $x), "percentile_cont desc"($s
 CREATE MACRO "percentile_disc asc"($shares array, $x), "percentile_disc desc"($shares array, $x) RETURNS array;
 CREATE MACRO "percentile_cont asc", "percentile_cont desc", median($x integer) RETURNS float;
 CREATE MACRO "percentile_disc asc", "percentile_disc desc", "mode asc", "mode desc", time_bucket($width, $x) RETURNS last;
+CREATE MACRO time_bucket($width, $x timestamptz, $rest), time_bucket_gapfill($width, $x timestamptz, $rest) RETURNS timestamptz;
+CREATE MACRO time_bucket_gapfill($width, $x timestamp, $rest) RETURNS timestamp;
+CREATE MACRO time_bucket_gapfill($width, $x date, $rest) RETURNS date;
+CREATE MACRO time_bucket_gapfill($width, $x integer, $rest) RETURNS bigint;
+CREATE MACRO locf, interpolate($x integer, $rest), interpolate($x float, $rest) RETURNS first;
 CREATE MACRO list RETURNS list;
 CREATE MACRO list_transform RETURNS array;
 CREATE MACRO list_extract, list_max, list_min RETURNS element;

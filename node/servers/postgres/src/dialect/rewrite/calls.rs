@@ -76,6 +76,15 @@ impl Rewriter<'_, '_> {
             {
                 self.expand_with(&picture::to_number(&format)?, &[value]).map(Some)
             }
+            // DuckDB's buckets of hours ignore summer time. With a fourth argument, they are TimescaleDB's.
+            "time_bucket"
+                if self.state.context.has_semantics
+                    && let [_, _, zone] = arguments[..]
+                    && (literal::string(zone).is_some() || zone.len() > 2 && zone[0].is(&["timezone"])) =>
+            {
+                let end = term::span(zone).end;
+                self.replace(end..end, ", origin := NULL".to_owned()).map(|()| None)
+            }
             "make_interval" => self.make_interval(&arguments).map(Some),
             _ => refusals::check_function(name).and_then(|()| self.guarded_call(call)),
         }
