@@ -1,0 +1,51 @@
+//! The result of a query.
+
+use crate::labels::Labels;
+
+/// A time and a value.
+pub(crate) type Point = (i64, f64);
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Answer {
+    pub value: Value,
+    pub warnings: Vec<String>,
+    pub infos: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum Value {
+    Scalar(i64, f64),
+    String(i64, String),
+    /// Each series has one point.
+    Vector(Vec<Series>),
+    /// Sorted by labels.
+    Matrix(Vec<Series>),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Series {
+    pub labels: Labels,
+    /// Sorted by time.
+    pub points: Vec<(i64, f64)>,
+}
+
+/// A value as Prometheus' HTTP API writes it.
+pub fn format_float(value: f64) -> String {
+    if value.is_finite() && value != 0.0 && !(1e-6..1e21).contains(&value.abs()) {
+        let text = format!("{value:e}");
+        if let Some((digits, exponent)) = text.split_once('e') {
+            let (sign, exponent) = exponent.strip_prefix('-').map_or(('+', exponent), |exponent| ('-', exponent));
+            return format!("{digits}e{sign}{exponent:0>2}");
+        }
+    }
+    format_decimal(value)
+}
+
+/// A value without an exponent.
+pub(crate) fn format_decimal(value: f64) -> String {
+    match value {
+        f64::INFINITY => "+Inf".into(),
+        f64::NEG_INFINITY => "-Inf".into(),
+        _ => value.to_string(),
+    }
+}
