@@ -27,7 +27,7 @@ pub(crate) enum BenchCommand {
     Changes(On<BenchOptions>),
     /// Lookups, keys, large deletions and the volumes' size at two sizes of a table; a retention; a sort key.
     Storage(On<BenchOptions>),
-    /// A query of a materialized view beside the same query of its source, after inserts and deletes.
+    /// Materialized views of sums, a p95 and a join beside their queries, after changes of their tables.
     Rollup(On<BenchOptions>),
     /// Queries that need much memory, alone and many at once, on any running cluster. Leaves its tables bench_heavy and
     /// bench_heavy_small there for the next run.

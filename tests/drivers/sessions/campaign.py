@@ -10,12 +10,13 @@ from threading import Lock
 from history_model import History
 from interleavings import Interleavings
 from retention_model import Retention
+from rollup_model import Rollups
 from shrinking import shrink
 from spans_model import Spans
 from timeline import run_together
 from workspace import Workspace
 
-MODELS = {model.__name__: model for model in (History, Retention, Spans)}
+MODELS = {model.__name__: model for model in (History, Retention, Rollups, Spans)}
 PROGRESS_SECONDS = 30
 
 

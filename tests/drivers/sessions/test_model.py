@@ -28,5 +28,7 @@ def test_interleavings_equal_postgresql(campaign):
 
 
 def test_timelines_equal_their_models(campaign):
-    campaign.timelines(range(1, 7), episodes=1)
+    # Two scripts of each model, which share their disruptions.
+    campaign.jobs = 8
+    campaign.timelines(range(1, 9), episodes=1)
     assert not campaign.failed

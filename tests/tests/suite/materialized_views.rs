@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
-const QUERIES: [&str; 5] = [
+const QUERIES: [&str; 8] = [
     "SELECT time_bucket(INTERVAL 1 HOUR, ts) AS hour, kind, count(*), sum(v), min(v), max(v), round(avg(v), 6) \
      FROM events GROUP BY ALL",
     "SELECT kind, count(DISTINCT v % 7), arg_max(v, id), sum(v) FILTER (v > 50) FROM events WHERE v % 3 <> 0 \
@@ -18,6 +18,10 @@ const QUERIES: [&str; 5] = [
     "SELECT count(*), count(v), round(stddev(v), 6), max(ts) FROM events",
     "SELECT id % 5 AS digit, sum(v) AS total FROM events AS e GROUP BY digit ORDER BY total DESC, digit LIMIT 3",
     "SELECT *, v * 2 AS twice FROM events WHERE kind = 'k1' AND v < 30",
+    "SELECT team, count(*), sum(v * weight), count(DISTINCT kind) FROM kinds JOIN events USING (kind) GROUP BY team",
+    "SELECT name, count(*), max(v + weight) FROM events AS e LEFT JOIN kinds AS k ON k.kind = e.kind AND v > 9 \
+     LEFT JOIN teams USING (team) GROUP BY name",
+    "SELECT id, name FROM teams AS t, kinds AS k, events AS e WHERE t.team = k.team AND k.kind = e.kind AND v < 5",
 ];
 
 async fn run(client: &Client, sql: &str) -> Result<()> {
@@ -49,16 +53,34 @@ fn change(random: &mut StdRng, step: u64) -> String {
     }
 }
 
+/// A statement that changes a table that `events` is joined with. No event has the kinds `k0`, `k4` and `k5`.
+fn change_of_joined(random: &mut StdRng) -> String {
+    let (kind, team) = (random.random_range(0..6), random.random_range(0..4));
+    match random.random_range(0..8) {
+        0..=3 => format!("INSERT INTO kinds VALUES ('k{kind}', {team}, {kind} + 1)"),
+        4 | 5 => format!("INSERT OR REPLACE INTO teams VALUES ({team}, 'n{kind}')"),
+        6 => format!("UPDATE kinds SET weight = weight + 1 WHERE team = {team}"),
+        _ => format!("DELETE FROM kinds WHERE kind = 'k{kind}'"),
+    }
+}
+
 async fn views_equal_their_queries(workers: u16, partitions: u32, seed: u64, steps: u64) -> Result<()> {
     let (_cluster, client) = start(workers, partitions).await?;
     run(&client, "CREATE TABLE events (id BIGINT PRIMARY KEY, ts TIMESTAMP, kind VARCHAR, v INTEGER)").await?;
+    run(&client, "CREATE TABLE kinds AS SELECT 'k1' AS kind, 0 AS team, 2 AS weight").await?;
+    run(&client, "CREATE TABLE teams (team INTEGER PRIMARY KEY, name VARCHAR) WITH (replicated)").await?;
     for (number, query) in QUERIES.iter().enumerate() {
-        run(&client, &format!("CREATE MATERIALIZED VIEW v{number} WITH (refresh = 'incremental') AS {query}")).await?;
+        run(&client, &format!("CREATE MATERIALIZED VIEW v{number} WITH (large_table = 'events') AS {query}")).await?;
     }
     let (mut random, mut used_segments) = (StdRng::seed_from_u64(seed), false);
     for step in 0..steps {
-        let change = change(&mut random, step);
+        let mut change = change(&mut random, step);
         run(&client, &change).await?;
+        if step % 3 > 0 {
+            let other = change_of_joined(&mut random);
+            run(&client, &other).await?;
+            change = format!("{change}; {other}");
+        }
         for (number, query) in QUERIES.iter().enumerate() {
             let found = rows(&client, &format!("FROM v{number} ORDER BY ALL")).await?;
             let expected = rows(&client, &format!("FROM ({query}) ORDER BY ALL")).await?;
