@@ -4,18 +4,17 @@ use std::collections::{HashMap, HashSet};
 
 use arrow::array::RecordBatch;
 use futures::future::try_join;
-use raftduck_formats::MemoryReserver;
 use raftduck_model::promql::HISTOGRAMS;
 use raftduck_promql::{Answer, Error, Evaluation, Labels, METRIC_NAME, Options, Selector};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::batch::value_bytes;
 use tokio_util::sync::CancellationToken;
 
-use super::PromQuery;
 use super::filter::Filter;
-use super::resources::{compute, reserve};
+use super::resources::{Budget, compute};
 use super::rows::{Sample, SampleRows, SeriesRows, is_selected, sort_and_deduplicate};
 use super::source::{Source, next_batch};
+use super::{PromQuery, deltas};
 use crate::cache::MemorySize;
 use crate::{Execution, StatementError};
 
@@ -30,8 +29,8 @@ pub(super) async fn evaluate(
     let (dropped, mut respelled) = (CancellationToken::new(), HashSet::new());
     let _guard = dropped.clone().drop_guard();
     loop {
-        let (query, dropped, room) = (query.clone(), dropped.clone(), work.asked.call.room.clone());
-        let mut pass = compute(work, move || Pass::new(&query, dropped, room, reserved, respelled)).await?;
+        let (query, dropped, budget) = (query.clone(), dropped.clone(), Budget::new(work, query.times, reserved));
+        let mut pass = compute(work, move || Pass::new(&query, dropped, budget, respelled)).await?;
         let selectors = pass.evaluation.selectors().to_vec();
         for (index, selector) in selectors.iter().enumerate() {
             let filter = source.filter(selector);
@@ -97,49 +96,55 @@ struct Pass {
     is_void: bool,
     /// The samples of those series, for the current selector.
     held: HashMap<Labels, Vec<Sample>>,
-    room: MemoryReserver,
-    /// The memory that is in use beside the evaluation's and a batch's.
-    bytes: usize,
+    counter_function: Option<&'static str>,
+    budget: Budget,
 }
 
 impl Pass {
     fn new(
         query: &PromQuery,
         dropped: CancellationToken,
-        room: MemoryReserver,
-        reserved: usize,
+        mut budget: Budget,
         respelled: HashSet<Labels>,
     ) -> Result<Self, StatementError> {
         let usual = Options::default();
-        let options = Options { lookback: query.lookback.unwrap_or(usual.lookback), ..usual };
+        let options = Options { lookback: query.lookback.unwrap_or(usual.lookback), max_bytes: budget.limit, ..usual };
         let mut evaluation = Evaluation::new(&query.text, query.times, options).map_err(failure)?;
         evaluation.cancel_when(move || dropped.is_cancelled());
-        let bytes = reserved + respelled.iter().map(MemorySize::bytes).sum::<usize>();
-        Ok(Self { evaluation, respelled, is_void: false, held: HashMap::new(), room, bytes })
+        let counter_function = deltas::counter_function(&query.text);
+        budget.held += respelled.iter().map(MemorySize::bytes).sum::<usize>();
+        Ok(Self { evaluation, respelled, is_void: false, held: HashMap::new(), counter_function, budget })
     }
 
     fn add(mut self, index: usize, batch: &RecordBatch) -> Result<Self, StatementError> {
         let (series, lists, mut samples) = (SeriesRows::of(batch)?, SampleRows::of(batch)?, Vec::new());
         for row in 0..batch.num_rows() {
             let (labels, is_canonical) = series.get(row)?;
-            if !is_canonical && self.selects(index, &labels) && self.respelled.insert(labels.clone()) {
+            if !self.selects(index, &labels) {
+                continue;
+            }
+            if let Some(function) = self.counter_function {
+                deltas::refuse(&labels, function)?;
+            }
+            if !is_canonical && self.respelled.insert(labels.clone()) {
                 self.is_void = true;
-                self.bytes += labels.bytes();
+                self.budget.held += labels.bytes();
             }
             if self.is_void {
                 continue;
             }
             samples.clear();
             lists.append(row, &mut samples)?;
+            self.budget.add_series(labels.bytes(), samples.len());
             if self.respelled.contains(&labels) {
-                self.bytes += labels.bytes() + size_of_val(samples.as_slice());
+                self.budget.held += labels.bytes() + size_of_val(samples.as_slice());
                 self.held.entry(labels).or_default().extend_from_slice(&samples);
             } else {
                 sort_and_deduplicate(&mut samples);
                 self.evaluation.add(index, labels, &mut samples).map_err(failure)?;
             }
         }
-        reserve(&self.room, self.bytes + value_bytes(batch))?;
+        self.budget.reserve(value_bytes(batch))?;
         Ok(self)
     }
 

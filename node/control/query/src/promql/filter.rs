@@ -115,7 +115,7 @@ mod tests {
             (r#"{job="it's"}"#, r#"(contains(labels, '"it''s"') OR contains(labels, chr(92)))"#),
             (r#"{code="200"}"#, "(contains(labels, '200') OR contains(labels, chr(92)))"),
             (r#"{pod=~"api-.+"}"#, "(contains(labels, 'api-') OR contains(labels, chr(92)))"),
-            (r#"{__name__=~"nodes?_x"}"#, "starts_with(name, 'node')"),
+            (r#"{__name__=~"nodes?_.*"}"#, "starts_with(name, 'node')"),
             (r#"up{a="",b!="x",c=~"x|",d=~"x.*|y",e=~"(?i)x",f!~"x.*",g=~"x*"}"#, "name IN ('up')"),
         ] {
             assert_eq!(filter(text, i64::MIN, i64::MAX, true).sql, expected);

@@ -63,7 +63,7 @@ fn parse(name: Option<&str>, text: Option<&str>) -> Result<(Labels, bool), Strin
         .map_err(|error| format!("are not a JSON object of strings: {error}"))?;
     labels.retain(|_, value| value.as_ref().is_some_and(|value| !value.is_empty()));
     if labels.contains_key(METRIC_NAME) {
-        return Err(format!("have {METRIC_NAME}, which belongs into the column name"));
+        return Err(format!("have {METRIC_NAME}, which belongs in the column name"));
     }
     let is_canonical = name.is_some() && text.is_some() && serde_json::to_string(&labels).ok().as_deref() == text;
     let pairs = labels.iter().map(|(label, value)| (label.as_str(), value.as_deref().unwrap_or_default()));

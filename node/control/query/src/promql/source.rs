@@ -76,7 +76,7 @@ impl Source {
             return Ok(0);
         }
         let sql = format!("SELECT count(*) AS samples FROM main.{SAMPLES} WHERE {}", filter.sql);
-        let (pieces, mut samples) = (self.select(work, &sql, filter).await?, 0);
+        let (pieces, mut samples) = (self.select(work, &sql, filter).await?, 0_u64);
         let add = |batch: RecordBatch| {
             samples += numbers::<1>(&batch)?.as_flattened().iter().sum::<u64>();
             Ok(())
