@@ -35,6 +35,7 @@ mod memory;
 mod plain_endpoints;
 mod postgres;
 mod primary_keys;
+mod promql;
 mod queues;
 mod recovery;
 mod replicated;
