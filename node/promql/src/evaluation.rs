@@ -29,6 +29,11 @@ impl Evaluation {
         self.context.cancellation.set(is_cancelled);
     }
 
+    /// The memory that it keeps now, which is at most [`Options::max_bytes`].
+    pub fn bytes(&self) -> usize {
+        self.context.memory.total()
+    }
+
     /// What has to be read. Equal selectors appear once.
     pub fn selectors(&self) -> &[Selector] {
         &self.plan.selectors

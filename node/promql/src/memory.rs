@@ -23,6 +23,10 @@ impl Reservation {
         Self { bytes: 0, total: Arc::clone(&self.total), limit: self.limit }
     }
 
+    pub(crate) fn total(&self) -> usize {
+        self.total.load(Relaxed)
+    }
+
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         if self.total.fetch_add(bytes, Relaxed) + bytes <= self.limit {

@@ -38,6 +38,8 @@ pub(crate) enum Source {
 
 pub(crate) enum Stage {
     Pointwise(Pointwise),
+    /// Fails for OTLP's deltas, since this function for counters would take each smaller one for a reset.
+    Counter(&'static str),
     Window(Window, Function),
     /// Adds the edges of a range that is itself the answer.
     Extend(Window),
@@ -83,6 +85,12 @@ impl Stage {
             Self::Pointwise(function) => series
                 .points
                 .retain_mut(|point| function.apply(*point, &context.outputs).map(|value| point.1 = value).is_some()),
+            Self::Counter(function) => {
+                if series.labels.get("__temporality__") == Some("delta") {
+                    let problem = format!("{function}() needs counters, but a series has deltas: use sum_over_time()");
+                    return Err(Error::Execution(problem));
+                }
+            }
             Self::Window(window, function) => window.apply(function, series, context)?,
             Self::Extend(window) => series.points = window.extend(&series.points),
             Self::Relabel(relabel) => relabel.apply(&mut series.labels)?,

@@ -11,7 +11,6 @@ use raftduck_sql::Authority;
 use crate::cache::MemorySize;
 use crate::{Execution, StatementError, StatementRequest};
 
-mod deltas;
 mod evaluate;
 mod filter;
 mod function;

@@ -11,7 +11,7 @@ use crate::grid::Grid;
 use crate::histogram::Statistic;
 use crate::labels::Labels;
 use crate::matcher::MatchOp;
-use crate::pipeline::Source;
+use crate::pipeline::{Source, Stage};
 use crate::pointwise::Pointwise;
 use crate::relabel::Relabel;
 use crate::scalar::Scalar;
@@ -69,7 +69,10 @@ impl Planner<'_> {
             "absent_over_time" => (Function::Reduce(|_| Some(1.0)), 0),
             _ => (Function::named(name).ok_or_else(|| experimental(name))?, 0),
         };
-        let (flow, window) = self.range(argument(call, index)?, grid)?;
+        let (mut flow, window) = self.range(argument(call, index)?, grid)?;
+        if matches!(name, "rate" | "irate" | "increase" | "resets") {
+            flow.stages.push(Stage::Counter(name));
+        }
         if let Some(extension) = window.extension.filter(|extension| !extension.functions().contains(&name)) {
             let (modifier, functions) = (extension.name(), extension.functions().join(", "));
             let problem = format!("{modifier} modifier can only be used with: {functions} - not with {name}");

@@ -4,17 +4,18 @@ use std::collections::{HashMap, HashSet};
 
 use arrow::array::RecordBatch;
 use futures::future::try_join;
+use raftduck_formats::MemoryReserver;
 use raftduck_model::promql::HISTOGRAMS;
 use raftduck_promql::{Answer, Error, Evaluation, Labels, METRIC_NAME, Options, Selector};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::batch::value_bytes;
 use tokio_util::sync::CancellationToken;
 
+use super::PromQuery;
 use super::filter::Filter;
-use super::resources::{Budget, compute};
+use super::resources::{compute, evaluation_limit, reserve};
 use super::rows::{Sample, SampleRows, SeriesRows, is_selected, sort_and_deduplicate};
 use super::source::{Source, next_batch};
-use super::{PromQuery, deltas};
 use crate::cache::MemorySize;
 use crate::{Execution, StatementError};
 
@@ -26,11 +27,19 @@ pub(super) async fn evaluate(
     reserved: usize,
 ) -> Result<Answer, StatementError> {
     // A timeout, a cancellation and a client that has gone all drop this future.
-    let (dropped, mut respelled) = (CancellationToken::new(), HashSet::new());
+    let (dropped, mut respelled) = (CancellationToken::new(), HashSet::<Labels>::new());
     let _guard = dropped.clone().drop_guard();
+    let usual = Options::default();
+    let options =
+        Options { lookback: query.lookback.unwrap_or(usual.lookback), max_bytes: evaluation_limit(work), ..usual };
     loop {
-        let (query, dropped, budget) = (query.clone(), dropped.clone(), Budget::new(work, query.times, reserved));
-        let mut pass = compute(work, move || Pass::new(&query, dropped, budget, respelled)).await?;
+        let (query, dropped, room) = (query.clone(), dropped.clone(), work.asked.call.room.clone());
+        let begin = move || {
+            let mut evaluation = Evaluation::new(&query.text, query.times, options).map_err(failure)?;
+            evaluation.cancel_when(move || dropped.is_cancelled());
+            Ok(Pass::new(evaluation, respelled, room, reserved))
+        };
+        let mut pass = compute(work, begin).await?;
         let selectors = pass.evaluation.selectors().to_vec();
         for (index, selector) in selectors.iter().enumerate() {
             let filter = source.filter(selector);
@@ -96,55 +105,39 @@ struct Pass {
     is_void: bool,
     /// The samples of those series, for the current selector.
     held: HashMap<Labels, Vec<Sample>>,
-    counter_function: Option<&'static str>,
-    budget: Budget,
+    room: MemoryReserver,
+    /// The memory that is in use beside the evaluation's and a batch's.
+    bytes: usize,
 }
 
 impl Pass {
-    fn new(
-        query: &PromQuery,
-        dropped: CancellationToken,
-        mut budget: Budget,
-        respelled: HashSet<Labels>,
-    ) -> Result<Self, StatementError> {
-        let usual = Options::default();
-        let options = Options { lookback: query.lookback.unwrap_or(usual.lookback), max_bytes: budget.limit, ..usual };
-        let mut evaluation = Evaluation::new(&query.text, query.times, options).map_err(failure)?;
-        evaluation.cancel_when(move || dropped.is_cancelled());
-        let counter_function = deltas::counter_function(&query.text);
-        budget.held += respelled.iter().map(MemorySize::bytes).sum::<usize>();
-        Ok(Self { evaluation, respelled, is_void: false, held: HashMap::new(), counter_function, budget })
+    fn new(evaluation: Evaluation, respelled: HashSet<Labels>, room: MemoryReserver, reserved: usize) -> Self {
+        let bytes = reserved + respelled.iter().map(MemorySize::bytes).sum::<usize>();
+        Self { evaluation, respelled, is_void: false, held: HashMap::new(), room, bytes }
     }
 
     fn add(mut self, index: usize, batch: &RecordBatch) -> Result<Self, StatementError> {
         let (series, lists, mut samples) = (SeriesRows::of(batch)?, SampleRows::of(batch)?, Vec::new());
         for row in 0..batch.num_rows() {
             let (labels, is_canonical) = series.get(row)?;
-            if !self.selects(index, &labels) {
-                continue;
-            }
-            if let Some(function) = self.counter_function {
-                deltas::refuse(&labels, function)?;
-            }
-            if !is_canonical && self.respelled.insert(labels.clone()) {
+            if !is_canonical && self.selects(index, &labels) && self.respelled.insert(labels.clone()) {
                 self.is_void = true;
-                self.budget.held += labels.bytes();
+                self.bytes += labels.bytes();
             }
             if self.is_void {
                 continue;
             }
             samples.clear();
             lists.append(row, &mut samples)?;
-            self.budget.add_series(labels.bytes(), samples.len());
             if self.respelled.contains(&labels) {
-                self.budget.held += labels.bytes() + size_of_val(samples.as_slice());
+                self.bytes += labels.bytes() + size_of_val(samples.as_slice());
                 self.held.entry(labels).or_default().extend_from_slice(&samples);
             } else {
                 sort_and_deduplicate(&mut samples);
                 self.evaluation.add(index, labels, &mut samples).map_err(failure)?;
             }
         }
-        self.budget.reserve(value_bytes(batch))?;
+        reserve(&self.room, self.bytes + self.evaluation.bytes() + value_bytes(batch))?;
         Ok(self)
     }
 

@@ -12,6 +12,7 @@ use raftduck_sql::PromqlCall;
 
 use super::PromQuery;
 use super::evaluate::evaluate;
+use super::resources::reserve;
 use super::source::{Source, with_snapshot, without_offset};
 use crate::cache::MemorySize;
 use crate::gather::for_each_batch;
@@ -48,6 +49,7 @@ impl<'a> Execution<'a> {
             answer.infos.into_iter().for_each(|info| asked.call.notices.add(info));
             let series = series_of(answer.value)?;
             bytes += series.iter().map(|it| it.labels.bytes() + size_of_val(it.points.as_slice())).sum::<usize>();
+            reserve(&asked.call.room, bytes)?;
             results.insert(table, series);
         }
         asked.call.promql_results = Arc::new(results);
