@@ -80,6 +80,11 @@ impl Parsed {
         self.resolution.is_guarded
     }
 
+    /// See [`Resolution::calls_timescale`].
+    pub fn calls_timescale(&self) -> bool {
+        self.resolution.calls_timescale
+    }
+
     /// See [`Resolution::names`].
     pub fn relations(&self) -> &BTreeSet<String> {
         &self.resolution.names

@@ -291,8 +291,12 @@ impl Planner<'_> {
         path.retain(|schema| self.meta.has_schema(schema) && !schema.is_temporary());
         let names =
             Names::Written(SearchPath { is_trial: true, ..view_path(&name.schema, &path, &self.work.search_path()) });
-        if self.work.parse_as(&sql, &self.meta, names.clone()).await?.has_parameters() {
+        let parsed = self.work.parse_as(&sql, &self.meta, names.clone()).await?;
+        if parsed.has_parameters() {
             return Err(StatementError::refused("a view cannot have parameters", "create a table macro"));
+        }
+        if parsed.calls_timescale() {
+            self.meta.require(Feature::TimescaleViews)?;
         }
         let query = self.work.prepare_as(&sql, &self.meta, names).await?;
         let Some(found) = self.work.result_columns(query).await? else {
