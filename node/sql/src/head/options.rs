@@ -30,7 +30,8 @@ impl Parser<'_> {
 
     pub(super) fn table_option(&mut self, has_value: bool, changes: &mut OptionChanges) -> Result<(), HeadError> {
         if self.is_timescale_option() {
-            const ADVICE: &str = "leave it out, since every table is partitioned and compressed; sort_key orders its rows";
+            const ADVICE: &str =
+                "leave it out, since every table is partitioned and compressed; sort_key orders its rows";
             return Err(self.refuse("TimescaleDB's option of a table", ADVICE));
         }
         let Some(name) = OPTION_NAMES.into_iter().find(|name| self.is(name)) else {

@@ -8,9 +8,10 @@ use crate::expression::{leading_name, significant};
 const WITHOUT_EFFECT: &str = "materialized_only create_group_indexes finalized chunk_interval invalidate_using \
     compress compress_segmentby compress_orderby compress_chunk_time_interval enable_columnstore columnstore segmentby \
     orderby";
-const NO_POLICY: &str = "leave it out, since all rows are compressed";
-const PROCEDURES: &[(&str, &str)] =
-    &[("add_columnstore_policy remove_columnstore_policy convert_to_columnstore convert_to_rowstore", NO_POLICY)];
+const PROCEDURES: &[(&str, &str)] = &[(
+    "add_columnstore_policy remove_columnstore_policy convert_to_columnstore convert_to_rowstore",
+    "leave it out, since all rows are compressed",
+)];
 
 impl Parser<'_> {
     pub(super) fn is_timescale_option(&self) -> bool {

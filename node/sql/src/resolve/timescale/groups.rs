@@ -69,7 +69,7 @@ impl<'a> Groups<'a> {
         if query.group_mode == GroupMode::All && written.iter().any(|key| key.has_outside_subqueries(names_call)) {
             return Err(invalid(call, "another item uses its alias, so list the keys instead of GROUP BY ALL"));
         }
-        let (mut keys, mut group_by) = (Vec::new(), Vec::new());
+        let (mut keys, mut group_by) = (Vec::<Expr>::new(), Vec::new());
         for key in written {
             position_in(&mut group_by, key, relations);
             position_in(&mut keys, key, relations);
@@ -78,6 +78,9 @@ impl<'a> Groups<'a> {
             if let Some(item) = named(key).filter(is_plain) {
                 position_in(&mut keys, item, relations);
             }
+        }
+        if keys.has_outside_subqueries(|node| is_gapfill(node) || node.is_nameless()) {
+            return Err(invalid(call, "the other keys of GROUP BY can have no such call, and no *"));
         }
         let names = query.items.iter().map(|item| item.alias.clone()).collect();
         let (call, values, fills) = (call.clone().named(""), Vec::new(), Vec::new());

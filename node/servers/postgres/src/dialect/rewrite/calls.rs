@@ -85,6 +85,15 @@ impl Rewriter<'_, '_> {
                 let end = term::span(zone).end;
                 self.replace(end..end, ", origin := NULL".to_owned()).map(|()| None)
             }
+            // A sum of bigints is a numeric here, which is not rounded as the HUGEINT that it is to DuckDB.
+            "interpolate"
+                if let Some(value) = arguments.first()
+                    && self.kind(value) == "numeric" =>
+            {
+                let span = term::span(value);
+                self.replace(span.start..span.start, "CAST(".to_owned())?;
+                self.replace(span.end..span.end, " AS DOUBLE)".to_owned()).map(|()| None)
+            }
             "make_interval" => self.make_interval(&arguments).map(Some),
             _ => refusals::check_function(name).and_then(|()| self.guarded_call(call)),
         }
