@@ -276,10 +276,17 @@ fn a_materialized_view_has_options_before_its_query_and_after_it() {
         ("(a) WITH (keep_history, refresh = 'incremental') AS FROM t", "Some(Incremental) true true [FROM t]"),
         ("WITH (keep_history = 'false') AS FROM t", "None false true [FROM t]"),
         ("WITH (keep_history = 2) AS FROM t", "error at byte 48: true or false expected"),
+        (
+            "WITH (timescaledb.continuous, tsdb.materialized_only = 'true') AS FROM t",
+            "Some(Incremental) false true [FROM t]",
+        ),
+        ("WITH (timescaledb.continuous = false) AS FROM t", "None false true [FROM t]"),
+        ("WITH (timescaledb.other) AS FROM t", "refused this option of TimescaleDB"),
         ("WITH (fillfactor = 2) AS FROM t", "refused this option of a materialized view"),
     ] {
         assert_eq!(shown(&format!("CREATE MATERIALIZED VIEW v {rest}")), expected, "{rest}");
     }
+    assert_eq!(shown("CALL refresh_continuous_aggregate('s.v', NULL, now())"), "refresh [s.v]");
     assert_eq!(shown("REFRESH MATERIALIZED VIEW CONCURRENTLY s.v WITH DATA"), "refresh [s.v]");
 }
 

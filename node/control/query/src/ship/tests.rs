@@ -21,6 +21,7 @@ mod shuffle_keys;
 mod sorts;
 mod spread;
 mod texts;
+mod timescale;
 mod top_groups;
 mod top_per_group;
 mod unions;
