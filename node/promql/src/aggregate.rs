@@ -125,7 +125,12 @@ fn into_matrix<T: Default>(
     Ok(output)
 }
 
-pub(crate) fn quantile(input: &Matrix, quantile: &Scalar, grouping: &Grouping, context: &mut Context) -> Result<Matrix> {
+pub(crate) fn quantile(
+    input: &Matrix,
+    quantile: &Scalar,
+    grouping: &Grouping,
+    context: &mut Context,
+) -> Result<Matrix> {
     let mut groups = Groups::<Vec<&Series>>::new(&context.memory);
     for series in input.iter() {
         groups.entry(&grouping.key(&series.labels))?.0.push(series);

@@ -72,7 +72,8 @@ impl Grid {
 
     /// The steps from `start` to `end`.
     pub(crate) fn within(self, start: i64, end: i64) -> Self {
-        let steps_until = |time: i64| ((time - self.start).div_euclid(self.step) + 1).clamp(0, self.len as i64) as usize;
+        let steps_until =
+            |time: i64| ((time - self.start).div_euclid(self.step) + 1).clamp(0, self.len as i64) as usize;
         let skipped = steps_until(start - 1);
         Self { start: self.time(skipped), step: self.step, len: steps_until(end).saturating_sub(skipped) }
     }

@@ -59,8 +59,10 @@ impl Statistic {
                 }
             })?;
             if was_repaired {
-                let info = "input to histogram_quantile needed to be fixed for monotonicity (a bucket counts less than a lower one)";
-                context.annotations.inform(&format!("{info}{}", for_metric(&labels)));
+                let info = "input to histogram_quantile needed to be fixed for monotonicity";
+                context
+                    .annotations
+                    .inform(&format!("{info} (a bucket has less than a lower one){}", for_metric(&labels)));
             }
             output.push(Series { labels, points })?;
         }
@@ -107,7 +109,8 @@ fn make_monotonic(buckets: &mut [Bucket]) -> bool {
 
 /// Takes the observations of a bucket to be spread evenly, and the first bucket to begin at zero if it ends above.
 fn quantile(quantile: f64, buckets: &[Bucket]) -> f64 {
-    let Some((all, finite)) = buckets.split_last().filter(|(all, finite)| all.count != 0.0 && !finite.is_empty()) else {
+    let Some((all, finite)) = buckets.split_last().filter(|(all, finite)| all.count != 0.0 && !finite.is_empty())
+    else {
         return f64::NAN;
     };
     let rank = quantile * all.count;
@@ -138,7 +141,9 @@ fn rank(value: f64, buckets: &[Bucket]) -> Option<f64> {
         } else if value < upper.bound && lower.bound == f64::NEG_INFINITY {
             return Some(upper.count);
         } else if value < upper.bound {
-            return Some(lower.count + (upper.count - lower.count) * (value - lower.bound) / (upper.bound - lower.bound));
+            return Some(
+                lower.count + (upper.count - lower.count) * (value - lower.bound) / (upper.bound - lower.bound),
+            );
         }
         lower = upper;
     }

@@ -36,7 +36,7 @@ impl Matcher {
             MatchOp::Equal | MatchOp::NotEqual => Values::Listed(vec![value.clone()]),
             MatchOp::Regex | MatchOp::NotRegex => match re2::alternatives(&value) {
                 Some(values) => Values::Listed(values),
-                None => Values::Matching(compiler.compile(&value)?),
+                None => Values::Matching(compiler.compile(&value, re2::Groups::Ignored)?),
             },
         };
         Ok(Self { name, op, value, values: Arc::new(values) })

@@ -103,14 +103,17 @@ impl Matching {
                 let labels = join.labels(&series.labels, &one.labels[pairs[0].1.0 as usize]);
                 let mut points = Vec::from_iter(pairs.iter().map(|&(point, _)| point));
                 let (result, advice) = match join.cardinality {
-                    Cardinality::OneToOne(_) => (None, "many-to-one matching must be explicit (group_left/group_right)"),
+                    Cardinality::OneToOne(_) => {
+                        (None, "many-to-one matching must be explicit (group_left/group_right)")
+                    }
                     _ => (Some(&labels), "grouping labels must ensure unique matches"),
                 };
                 if !matches.insert((&key, result), &points)? {
                     return Err(Error::Execution(format!("multiple matches for labels: {advice}")));
                 }
                 points.clear();
-                points.extend(pairs.iter().filter_map(|&((time, many), (_, one))| Some((time, join.value(many, one)?))));
+                points
+                    .extend(pairs.iter().filter_map(|&((time, many), (_, one))| Some((time, join.value(many, one)?))));
                 output.push(Series { labels, points })?;
             }
         }

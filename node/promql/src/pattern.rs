@@ -30,12 +30,13 @@ impl Pattern {
         self.regex.captures(text)
     }
 
-    /// The numbers of the groups that a template means by a name or a number.
-    pub(crate) fn groups(&self, name: &str) -> Vec<usize> {
-        match name.parse() {
-            Ok(number) if name == "0" || !name.starts_with('0') => vec![number],
-            _ => self.names.get(name).cloned().unwrap_or_default(),
-        }
+    /// What the group of this number or name has matched. Of several with one name, the first that took part counts.
+    pub(crate) fn group<'a>(&self, captures: &Captures<'a>, name: &str) -> Option<&'a str> {
+        let found = match name.parse() {
+            Ok(number) if name == "0" || !name.starts_with('0') => captures.get(number),
+            _ => self.names.get(name)?.iter().find_map(|&number| captures.get(number)),
+        };
+        found.map(|found| found.as_str())
     }
 }
 
@@ -45,14 +46,19 @@ pub(crate) struct Compiler {
 }
 
 impl Compiler {
-    pub(crate) fn compile(&mut self, pattern: &str) -> Result<Pattern> {
+    pub(crate) fn compile(&mut self, pattern: &str, groups: re2::Groups) -> Result<Pattern> {
         let invalid = |cause: &str| Error::Invalid(format!("invalid regular expression {}: {cause}", excerpt(pattern)));
-        let re2::Translation { text, names, weight } = re2::translate(pattern).map_err(invalid)?;
+        let re2::Translation { text, names, captures, weight } = re2::translate(pattern, groups).map_err(invalid)?;
         let text = format!("^(?s:{text})$");
-        for size in SIZES.into_iter().filter(|&size| weight <= size && size <= MAX_BYTES - self.used) {
+        for size in SIZES.into_iter().filter(|&size| weight <= size) {
+            // A search keeps the position of each group for each state.
+            let bytes = size * (1 + captures / 2);
+            if self.used + bytes > MAX_BYTES {
+                break;
+            }
             match RegexBuilder::new(&text).size_limit(size).dfa_size_limit(size).nest_limit(MAX_NESTING).build() {
                 Ok(regex) => {
-                    self.used += size;
+                    self.used += bytes;
                     return Ok(Pattern { regex, names });
                 }
                 Err(regex::Error::CompiledTooBig(_)) => {}

@@ -27,13 +27,38 @@ pub(crate) struct Pipeline {
 pub(crate) enum Source {
     /// The series that the caller adds. All other sources run after the last of them.
     Selector(Reader),
-    Output { input: usize },
-    Scalar { scalar: Scalar, grid: Grid },
-    Absent { input: usize, labels: Labels, grid: Grid },
-    Sort { input: usize, is_descending: bool },
-    Quantile { input: usize, quantile: Scalar, grouping: Grouping, grid: Grid },
-    Histogram { input: usize, statistic: Statistic, grid: Grid },
-    Binary { left: usize, right: usize, matching: Matching },
+    Output {
+        input: usize,
+    },
+    Scalar {
+        scalar: Scalar,
+        grid: Grid,
+    },
+    Absent {
+        input: usize,
+        labels: Labels,
+        grid: Grid,
+    },
+    Sort {
+        input: usize,
+        is_descending: bool,
+    },
+    Quantile {
+        input: usize,
+        quantile: Scalar,
+        grouping: Grouping,
+        grid: Grid,
+    },
+    Histogram {
+        input: usize,
+        statistic: Statistic,
+        grid: Grid,
+    },
+    Binary {
+        left: usize,
+        right: usize,
+        matching: Matching,
+    },
 }
 
 pub(crate) enum Stage {
@@ -82,9 +107,7 @@ fn push(mut series: Series, stages: &mut [Stage], sink: &mut dyn Sink, context: 
 impl Stage {
     fn apply(&mut self, series: &mut Series, context: &mut Context) -> Result<()> {
         match self {
-            Self::Pointwise(function) => series
-                .points
-                .retain_mut(|point| function.apply(*point, &context.outputs).map(|value| point.1 = value).is_some()),
+            Self::Pointwise(function) => function.apply(&mut series.points, context)?,
             Self::Counter(function) => {
                 if series.labels.get("__temporality__") == Some("delta") {
                     let problem = format!("{function}() needs counters, but a series has deltas: use sum_over_time()");
@@ -117,7 +140,9 @@ impl Source {
                 }
                 output.push(Series { labels: Labels::default(), points })?;
             }
-            Self::Absent { input, labels, grid } => output.push(aggregate::absent(&context.take(input), labels, grid))?,
+            Self::Absent { input, labels, grid } => {
+                output.push(aggregate::absent(&context.take(input), labels, grid))?
+            }
             Self::Sort { input, is_descending } => output = context.take(input).sorted_by_value(is_descending),
             Self::Quantile { input, quantile, grouping, grid } => {
                 check_quantile(&quantile, grid, context)?;

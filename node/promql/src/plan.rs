@@ -61,7 +61,8 @@ impl Plan {
         let (grid, mut compiler) = (Grid::new(times)?, Compiler::default());
         let (expression, terms) = syntax::parse(text, times, &mut compiler)?;
         let pipelines = Pipelines::new(&context.memory);
-        let mut planner = Planner { terms: &terms, options, compiler, annotations: &mut context.annotations, pipelines };
+        let mut planner =
+            Planner { terms: &terms, options, compiler, annotations: &mut context.annotations, pipelines };
         let shape = planner.answer(&expression, grid, matches!(times, Times::Instant(_)))?;
         let pipelines = planner.pipelines.into_list();
         let (selectors, readers) = selectors(&pipelines);
@@ -119,7 +120,8 @@ impl<'a> Planner<'a> {
             }
             (other, false) => {
                 let name = if other == ValueType::String { "string" } else { "range vector" };
-                let problem = format!("invalid expression type {name:?} for range query, must be Scalar or instant Vector");
+                let problem =
+                    format!("invalid expression type {name:?} for range query, must be Scalar or instant Vector");
                 return Err(Error::Invalid(problem));
             }
         })
@@ -135,9 +137,11 @@ impl<'a> Planner<'a> {
     fn scalar(&mut self, expression: &Expr, grid: Grid) -> Result<Scalar> {
         Ok(match unwrapped(expression) {
             Expr::NumberLiteral(literal) => Scalar::Constant(self.terms.number(literal.val)?),
-            Expr::Unary(unary) => {
-                Scalar::binary(Operator::Arithmetic(|a, b| a * b), Scalar::Constant(-1.0), self.scalar(&unary.expr, grid)?)
-            }
+            Expr::Unary(unary) => Scalar::binary(
+                Operator::Arithmetic(|a, b| a * b),
+                Scalar::Constant(-1.0),
+                self.scalar(&unary.expr, grid)?,
+            ),
             Expr::Binary(binary) => {
                 let operator = operators::operator(binary)?;
                 Scalar::binary(operator, self.scalar(&binary.lhs, grid)?, self.scalar(&binary.rhs, grid)?)

@@ -7,6 +7,8 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
 use crate::answer::Point;
+use crate::context::Context;
+use crate::error::Result;
 use crate::matrix::Matrix;
 use crate::operator::Operator;
 use crate::scalar::Scalar;
@@ -67,7 +69,21 @@ impl Pointwise {
         }))
     }
 
-    pub(crate) fn apply(&self, (time, value): Point, outputs: &[Matrix]) -> Option<f64> {
+    pub(crate) fn apply(&self, points: &mut Vec<Point>, context: &mut Context) -> Result<()> {
+        let mut kept = 0;
+        for index in 0..points.len() {
+            // Counted here, because a scalar may have thousands of terms.
+            context.cancellation.count(0)?;
+            if let Some(value) = self.value(points[index], &context.outputs) {
+                points[kept] = (points[index].0, value);
+                kept += 1;
+            }
+        }
+        points.truncate(kept);
+        Ok(())
+    }
+
+    fn value(&self, (time, value): Point, outputs: &[Matrix]) -> Option<f64> {
         match self {
             Self::Function(function) => Some(function(value)),
             Self::Nothing => None,

@@ -5,8 +5,6 @@ use std::collections::HashMap;
 
 /// RE2's limit.
 const MAX_REPEAT: usize = 1000;
-/// Finding what the groups matched takes memory for each pair of a group and a state.
-const MAX_GROUPS: usize = 1000;
 /// About the bytes that `regex` needs to read a character, and a class from Unicode's tables.
 const CHARACTER_WEIGHT: usize = 32;
 const TABLE_WEIGHT: usize = 16 << 10;
@@ -31,19 +29,28 @@ pub(crate) fn alternatives(pattern: &str) -> Option<Vec<String>> {
     Some(texts)
 }
 
+/// Whether what the groups match is needed.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Groups {
+    Captured,
+    Ignored,
+}
+
 #[derive(Default)]
 pub(crate) struct Translation {
     /// In the syntax of `regex`, without names of groups.
     pub(crate) text: String,
     /// The numbers of the groups that have each name.
     pub(crate) names: HashMap<String, Vec<usize>>,
+    /// The number of groups that capture.
+    pub(crate) captures: usize,
     /// An estimate of the bytes for parsing it, which the limits of `regex` do not cover.
     pub(crate) weight: usize,
 }
 
-pub(crate) fn translate(pattern: &str) -> Result<Translation> {
+pub(crate) fn translate(pattern: &str, groups: Groups) -> Result<Translation> {
     let output = Translation { weight: pattern.len() * CHARACTER_WEIGHT, ..Translation::default() };
-    let mut translator = Translator { rest: pattern, output, groups: 0, folds_case: false };
+    let mut translator = Translator { rest: pattern, output, groups, folds_case: false };
     translator.run()?;
     Ok(translator.output)
 }
@@ -51,7 +58,7 @@ pub(crate) fn translate(pattern: &str) -> Result<Translation> {
 struct Translator<'a> {
     rest: &'a str,
     output: Translation,
-    groups: usize,
+    groups: Groups,
     folds_case: bool,
 }
 
@@ -137,7 +144,7 @@ impl<'a> Translator<'a> {
             if name.is_empty() || !self.eat(">") {
                 return Err("invalid named capture");
             }
-            self.output.names.entry(name.into()).or_default().push(self.groups + 1);
+            self.output.names.entry(name.into()).or_default().push(self.output.captures + 1);
         } else if self.eat("?") {
             let flags = self.take_while(usize::MAX, |byte| b"imsU-".contains(byte));
             self.folds_case |= flags.contains('i');
@@ -145,9 +152,9 @@ impl<'a> Translator<'a> {
             self.write(&format!("(?{flags}{end}"));
             return if end.is_empty() { Err("invalid or unsupported Perl syntax") } else { Ok(end == ":") };
         }
-        self.groups += 1;
-        self.write("(");
-        if self.groups <= MAX_GROUPS { Ok(true) } else { Err("it has more than 1,000 capturing groups") }
+        self.output.captures += usize::from(self.groups == Groups::Captured);
+        self.write(if self.groups == Groups::Captured { "(" } else { "(?:" });
+        Ok(true)
     }
 
     /// After `[`.
@@ -242,7 +249,9 @@ impl<'a> Translator<'a> {
         let character = match octal.len() {
             0 => match self.next()? {
                 'x' if self.eat("{") => code(self.take_while(8, u8::is_ascii_hexdigit), 16).filter(|_| self.eat("}")),
-                'x' => Some(self.take_while(2, u8::is_ascii_hexdigit)).filter(|n| n.len() == 2).and_then(|n| code(n, 16)),
+                'x' => {
+                    Some(self.take_while(2, u8::is_ascii_hexdigit)).filter(|n| n.len() == 2).and_then(|n| code(n, 16))
+                }
                 'a' => Some('\x07'),
                 'f' => Some('\x0c'),
                 'n' => Some('\n'),

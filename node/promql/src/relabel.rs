@@ -19,13 +19,13 @@ enum Recipe {
 
 enum Piece {
     Text(String),
-    /// The first of these groups that took part in the match. Several may have one name.
-    Group(Vec<usize>),
+    /// The name or the number of a group.
+    Group(String),
 }
 
 impl Relabel {
     pub(crate) fn replace(target: &str, template: &str, source: &str, pattern: Pattern) -> Result<Self> {
-        let value = Recipe::Replace { source: source.into(), template: pieces(template, &pattern), pattern };
+        let value = Recipe::Replace { source: source.into(), template: pieces(template), pattern };
         Ok(Self { target: checked_name(target, "destination", "label_replace")?, value })
     }
 
@@ -45,7 +45,7 @@ impl Relabel {
                 let Some(captures) = pattern.captures(get(source)) else { return Ok(()) };
                 let parts = template.iter().filter_map(|piece| match piece {
                     Piece::Text(text) => Some(text.as_str()),
-                    Piece::Group(groups) => groups.iter().find_map(|&group| Some(captures.get(group)?.as_str())),
+                    Piece::Group(name) => pattern.group(&captures, name),
                 });
                 parts.collect()
             }
@@ -67,12 +67,12 @@ fn checked_name(name: &str, role: &str, function: &str) -> Result<String> {
 }
 
 /// Splits a template by Go's rules: `$1x` is the group named `1x`, `$$` is a dollar, and so is one without a name.
-fn pieces(mut template: &str, pattern: &Pattern) -> Vec<Piece> {
+fn pieces(mut template: &str) -> Vec<Piece> {
     let mut pieces = Vec::new();
     while let Some((text, rest)) = template.split_once('$') {
         pieces.push(Piece::Text(text.into()));
         let (piece, rest) = match reference(rest) {
-            Some((name, rest)) => (Piece::Group(pattern.groups(name)), rest),
+            Some((name, rest)) => (Piece::Group(name.into()), rest),
             None => (Piece::Text("$".into()), rest.strip_prefix('$').unwrap_or(rest)),
         };
         pieces.push(piece);

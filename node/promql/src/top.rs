@@ -56,7 +56,7 @@ impl Sink for Top {
         let labels = Arc::new(series.labels);
         let bytes = |labels: &Labels| size_of::<(Labels, usize, usize)>() + labels.heap_bytes();
         let (mut added, mut freed) = (0, 0);
-        steps.update(self.grid, &series.points, memory, |best, (time, value)| {
+        let mut compete = |best: &mut BinaryHeap<Candidate>, (time, value): Point| {
             let rank = self.sign * value;
             if best.len() < self.count.at(time, &context.outputs) as usize {
                 let capacity = best.capacity();
@@ -68,7 +68,11 @@ impl Sink for Top {
                 let loser = std::mem::replace(&mut *worst, Candidate { rank, labels: Arc::clone(&labels) });
                 freed += Arc::into_inner(loser.labels).map_or(0, |labels| bytes(&labels));
             }
-        })?;
+        };
+        for points in series.points.chunks(1024) {
+            context.cancellation.count(points.len())?;
+            steps.update(self.grid, points, memory, &mut compete)?;
+        }
         memory.shrink(freed);
         memory.grow(added + if Arc::strong_count(&labels) > 1 { bytes(&labels) } else { 0 })
     }

@@ -18,7 +18,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
             "e2e",
         ],
     ),
-    ("More checks of `ci` and GitHub", &["lint", "features", "optimised", "stress", "privileged", "clients"]),
+    ("More checks of `ci` and GitHub", &["lint", "features", "optimised", "stress", "privileged", "clients", "promql"]),
     ("Compatibility with the last release, which both check too", &["surface", "released", "upgrade"]),
     ("A check of which `ci` runs the short form", &["drivers"]),
     ("A part of `e2e`", &["alerts"]),

@@ -16,6 +16,7 @@ mod lint;
 mod optimised;
 mod package;
 mod peers;
+mod promql;
 mod python;
 mod released;
 mod run;
@@ -82,6 +83,8 @@ enum Task {
     Test,
     /// Runs the tests that it leaves to an optimised build (needs Go).
     Optimised,
+    /// Runs Prometheus' own tests of PromQL on our evaluator (needs Go, which downloads them).
+    Promql,
     /// Runs the tests that mount file systems (needs root, or user namespaces).
     Privileged,
     /// Runs the tests that keep a machine busy for long: a round of chaos, series of kills, large tables.
@@ -275,6 +278,7 @@ fn main() -> Result<()> {
         }
         Task::Test => run::documented_command(TEST_COMMAND).run(),
         Task::Optimised => optimised::run(),
+        Task::Promql => promql::check(),
         Task::Privileged => ignored::privileged(),
         Task::Stress { module } => ignored::tests(&format!("{}::stress_", module.unwrap_or_default()))?.run(),
         Task::Combinations => {

@@ -13,6 +13,7 @@ use crate::labels::Labels;
 use crate::matcher::MatchOp;
 use crate::pipeline::{Source, Stage};
 use crate::pointwise::Pointwise;
+use crate::re2::Groups;
 use crate::relabel::Relabel;
 use crate::scalar::Scalar;
 use crate::syntax::invalid;
@@ -47,7 +48,8 @@ impl Planner<'_> {
     }
 
     fn pointwise_function(&mut self, call: &Call, grid: Grid) -> Result<Pointwise> {
-        let mut parameter = |index: Option<usize>, default: f64| match index.and_then(|index| call.args.args.get(index)) {
+        let mut parameter = |index: Option<usize>, default: f64| match index.and_then(|index| call.args.args.get(index))
+        {
             Some(scalar) => self.scalar(scalar, grid),
             None => Ok(Scalar::Constant(default)),
         };
@@ -146,7 +148,8 @@ impl Planner<'_> {
         let strings = call.args.args.iter().skip(1).map(|string| self.string(string)).collect::<Result<Vec<_>>>()?;
         let relabel = match (call.func.name, strings.as_slice()) {
             ("label_replace", [target, template, source, pattern]) => {
-                let pattern = self.compiler.compile(pattern).map_err(|error| Error::Execution(error.to_string()))?;
+                let pattern = self.compiler.compile(pattern, Groups::Captured);
+                let pattern = pattern.map_err(|error| Error::Execution(format!("label_replace(): {error}")))?;
                 Relabel::replace(target, template, source, pattern)?
             }
             ("label_join", [target, separator, sources @ ..]) => Relabel::join(target, separator, sources)?,

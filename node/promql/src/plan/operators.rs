@@ -9,7 +9,7 @@ use crate::aggregate::{self, CountValues, Sink};
 use crate::error::{Error, Result};
 use crate::grid::Grid;
 use crate::groups::Grouping;
-use crate::labels::{METADATA, METRIC_NAME};
+use crate::labels::METADATA;
 use crate::matching::{Cardinality, Join, Matching, Operation};
 use crate::operator::Operator;
 use crate::pipeline::Source;
@@ -47,7 +47,7 @@ impl Planner<'_> {
             "unless" => Operation::Unless,
             _ => Operation::Join(Join { operator: operator(binary)?, cardinality }),
         };
-        let matching = Matching { grouping: grouping.ignoring(&[METRIC_NAME]), grid, operation };
+        let matching = Matching { grouping: grouping.ignoring(&METADATA), grid, operation };
         Ok(Flow::new(Source::Binary { left, right, matching }))
     }
 

@@ -60,7 +60,10 @@ impl<'a> Cursor<'a> {
     /// A number without a sign. A duration is that of its seconds.
     pub(super) fn number(&mut self) -> Result<Option<f64>> {
         if !self.rest.strip_prefix('.').unwrap_or(self.rest).starts_with(|first: char| first.is_ascii_digit()) {
-            return Ok(self.eat_keyword("inf").then_some(f64::INFINITY).or(self.eat_keyword("nan").then_some(f64::NAN)));
+            return Ok(self
+                .eat_keyword("inf")
+                .then_some(f64::INFINITY)
+                .or(self.eat_keyword("nan").then_some(f64::NAN)));
         }
         let (start, bytes) = (*self, self.rest.as_bytes());
         let is_hexadecimal = matches!(bytes, [b'0', b'x' | b'X', ..]);
@@ -132,7 +135,8 @@ pub(super) fn seconds(mut text: &str) -> Option<f64> {
 
 /// As in Go, an underscore may stand between digits, and an integer with a leading zero is octal.
 fn number(text: &str, is_hexadecimal: bool) -> Option<f64> {
-    let is_digit = |c: char| if is_hexadecimal { c.is_ascii_hexdigit() || "xX".contains(c) } else { c.is_ascii_digit() };
+    let is_digit =
+        |c: char| if is_hexadecimal { c.is_ascii_hexdigit() || "xX".contains(c) } else { c.is_ascii_digit() };
     if text.match_indices('_').any(|(at, _)| !text[..at].ends_with(is_digit) || !text[at + 1..].starts_with(is_digit)) {
         return None;
     }

@@ -98,7 +98,10 @@ impl Arithmetic<'_, '_> {
                 let first = self.expression(0, depth)?;
                 self.cursor.expect(",")?;
                 let second = self.expression(0, depth)?;
-                if first.is_nan() || (function == "min_of" && first < second) || (function == "max_of" && first > second) {
+                if first.is_nan()
+                    || (function == "min_of" && first < second)
+                    || (function == "max_of" && first > second)
+                {
                     first
                 } else {
                     second

@@ -119,6 +119,8 @@ impl Masker<'_> {
             let is_among = |words: &[&str]| words.iter().any(|known| known.eq_ignore_ascii_case(word));
             let other = if is_among(&CLAUSES) { Token::Clause } else { Token::Operand };
             (if is_among(&OPERATOR_WORDS) { Token::Operator } else { other }, word.into())
+        } else if let Some(trim) = self.cursor.eat_any(&["</", ">/"]) {
+            return Err(self.cursor.error(&format!("{trim} trims native histograms, which are not supported")));
         } else if let Some(operator) = self.cursor.eat_any(&OPERATORS) {
             (if matches!(operator, "+" | "-") { Token::Sign } else { Token::Operator }, operator.into())
         } else {

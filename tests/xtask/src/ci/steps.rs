@@ -134,6 +134,7 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "features", "features", minutes(1, 1, 5)),
     step(Main, "clippy", "clippy", minutes(5, 15, 45)).after(&["fmt"]),
     step(Main, "test", "test", minutes(8, 8, 45)).linted(),
+    step(Main, "promql", "promql", minutes(1, 1, 10)).linted(),
     step(Main, "demo", "demo", minutes(1, 1, 10)).linted(),
     // The times of this lane include those in which the others leave it no processor.
     step(Background, "build", "build", minutes(25, 45, 80)).after(&["fmt"]),
