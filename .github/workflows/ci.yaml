@@ -55,6 +55,7 @@ jobs:
         - fuzz --seconds 60
         - docs --check
         - console --check
+        - promql
         - demo
         - tutorial
         - clients

@@ -51,7 +51,7 @@ impl Grid {
         let len = end.div_euclid(step) - first + 1;
         if len > MAX_SUBQUERY_STEPS {
             return Err(Error::TooLarge(format!(
-                "a subquery has {len} steps, and may have {MAX_SUBQUERY_STEPS}: give it a longer step or a shorter range"
+                "a subquery has {len} steps, and may have {MAX_SUBQUERY_STEPS}: use a longer step or a shorter range"
             )));
         }
         Ok(Self { start: first * step, step, len: len.max(0) as usize })

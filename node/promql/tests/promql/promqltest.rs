@@ -110,9 +110,9 @@ impl Storage {
         });
         /// Calls, and names with dots or letters beyond ASCII that have no quotes.
         static EXPERIMENTAL: LazyLock<Regex> = LazyLock::new(|| {
-            let functions = "double_exponential_smoothing|end|fill|fill_left|fill_right|histogram_quantiles|info|integral|\
-                limitk|limit_ratio|mad_over_time|max_of|min_of|range|sort_by_label|sort_by_label_desc|start|start_timestamp|\
-                step|ts_of_[a-z]+_over_time";
+            let functions = "double_exponential_smoothing|end|fill|fill_left|fill_right|histogram_quantiles|info|\
+                integral|limitk|limit_ratio|mad_over_time|max_of|min_of|range|sort_by_label|sort_by_label_desc|\
+                start|start_timestamp|step|ts_of_[a-z]+_over_time";
             Regex::new(&format!(r"\b({functions}) *(\(|by|without)|[a-z]\.|[^[:ascii:]]")).unwrap()
         });
         if EXPERIMENTAL.is_match(&LITERAL.replace_all(&case.query, " ")) {
