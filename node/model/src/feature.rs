@@ -98,8 +98,16 @@ pub enum Feature {
     ViewOptions,
     /// The roles [`crate::access::READ_ALL_DATA`] and [`crate::access::WRITE_ALL_DATA`].
     DataRoles,
+    /// [`crate::catalog::Incremental::joined`].
+    JoinedRollups,
+    /// The table function [`crate::promql::FUNCTION`], which a view may call.
+    Promql,
+    /// Views that call TimescaleDB's functions.
+    TimescaleViews,
     /// Workers take the call Load.
     DelegatedWrites,
+    /// Workers have the functions for sketches, such as `percentile_agg`.
+    Sketches,
 }
 
 impl Feature {
@@ -142,7 +150,11 @@ impl Feature {
             | Self::Indexes
             | Self::ViewOptions
             | Self::DataRoles
+            | Self::Promql
+            | Self::JoinedRollups
+            | Self::TimescaleViews
             | Self::DelegatedWrites
+            | Self::Sketches
             | Self::Relaxations
             | Self::IgnoreUnknown => 10,
         }

@@ -35,6 +35,7 @@ mod reduce;
 pub mod renames;
 mod resolve;
 pub mod session;
+mod sketches;
 #[cfg(test)]
 mod testkit;
 pub mod time_travel;
@@ -58,13 +59,13 @@ pub use plan::{
 pub use redact::redacted;
 pub use reduce::{
     AGGREGATES, Cut, Describe, Division, EarlySubqueries, EarlySubquery, GroupEstimate, IncrementalQuery,
-    MAX_EARLY_ROWS, STATEFUL, SplitContext, TableStatistics, compared_columns, cut, early_subqueries, expression_keys,
-    has_early_subqueries, indexed_expressions, is_by_row, keys, lookups, named_columns, not_a_row_value,
-    read_indexed_expressions, split_incremental, without_states,
+    MAX_EARLY_ROWS, STATEFUL, SplitContext, TableStatistics, ViewContext, compared_columns, cut, early_subqueries,
+    expression_keys, has_early_subqueries, indexed_expressions, is_by_row, keys, lookups, named_columns,
+    not_a_row_value, read_indexed_expressions, split_incremental, without_states,
 };
 pub use resolve::{
-    BuiltInNames, Dialect, Environment, Qualified, Resolution, qualify_condition, qualify_new, qualify_stored,
-    quote_stars, resolve, storage_path, view_path,
+    Authority, BuiltInNames, Dialect, Environment, MetricTables, PromqlCall, Qualified, Resolution, qualify_condition,
+    qualify_new, qualify_stored, quote_stars, resolve, storage_path, view_path,
 };
 pub use tree::{Tree, TreeError};
 pub use whole_rows::narrow_whole_rows;

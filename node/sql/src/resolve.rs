@@ -24,12 +24,15 @@ mod expression;
 mod guard;
 mod lookup;
 mod macros;
+mod promql;
 mod qualify;
 mod relation;
+mod timescale;
 
 pub use columns::quote_stars;
 use lookup::Lookup;
 pub use lookup::{BuiltInNames, storage_path, view_path};
+pub use promql::{Authority, MetricTables, PromqlCall};
 pub use qualify::{Qualified, qualify_condition, qualify_new, qualify_stored};
 
 /// The limit of all definitions and arguments that are copied into a tree, in bytes of JSON.
@@ -76,6 +79,9 @@ pub struct Resolution {
     pub is_guarded: bool,
     /// The tables and views that it names, also through others.
     pub names: BTreeSet<String>,
+    pub promql_calls: Vec<PromqlCall>,
+    /// Whether a function of TimescaleDB was rewritten.
+    pub calls_timescale: bool,
 }
 
 /// Rewrites the tree so that it names only tables, by their flat names.
@@ -83,6 +89,18 @@ pub fn resolve<E: Environment>(
     tree: &mut Tree,
     catalog: &Catalog,
     path: &SearchPath,
+    environment: &E,
+) -> Result<Resolution, E::Error> {
+    resolve_in(tree, catalog, path, Scope { path: path.clone(), ..Scope::default() }, Vec::new(), environment)
+}
+
+/// `path` is the session's.
+fn resolve_in<E: Environment>(
+    tree: &mut Tree,
+    catalog: &Catalog,
+    path: &SearchPath,
+    scope: Scope<'_>,
+    readers: Vec<Arc<Rights>>,
     environment: &E,
 ) -> Result<Resolution, E::Error> {
     let none = BuiltInNames::default();
@@ -93,13 +111,15 @@ pub fn resolve<E: Environment>(
         built_in: if needs_built_in { environment.built_in_names()? } else { &none },
         environment,
         session: path,
-        scope: Scope { path: path.clone(), ..Scope::default() },
+        scope,
         clauses: Vec::new(),
         column_names: Vec::new(),
         named_with_schema: BTreeSet::new(),
         lateral_views: BTreeSet::new(),
         names: BTreeSet::new(),
-        readers: Vec::new(),
+        readers,
+        promql_calls: Vec::new(),
+        calls_timescale: false,
         filtered_tables: 0,
         expanding: Vec::new(),
         parsed: HashMap::new(),
@@ -127,6 +147,8 @@ pub fn resolve<E: Environment>(
         lateral_views,
         is_guarded,
         names: resolver.names,
+        promql_calls: resolver.promql_calls,
+        calls_timescale: resolver.calls_timescale,
     })
 }
 
@@ -146,6 +168,8 @@ struct Resolver<'a, E> {
     names: BTreeSet<String>,
     /// Those who read the materialized views around the current node. Their policies apply too.
     readers: Vec<Arc<Rights>>,
+    promql_calls: Vec<PromqlCall>,
+    calls_timescale: bool,
     /// How often policies have applied.
     filtered_tables: usize,
     /// The views and the guarded tables around the current node, each with the rights within it.
@@ -258,7 +282,8 @@ impl<'a, E: Environment> Resolver<'a, E> {
             let is_start = changes::is_start(&node.from);
             changes::in_commit_order(node, is_start);
         }
-        Ok(guarded.iter().try_for_each(|guarded| guarded.complete(node))?)
+        guarded.iter().try_for_each(|guarded| guarded.complete(node))?;
+        self.timescale(node)
     }
 
     /// DuckDB names a result column after its expression, so an item that changes gets its old text as its alias.
@@ -280,6 +305,9 @@ impl<'a, E: Environment> Resolver<'a, E> {
             TableKind::Base(_) => return self.base_table(node),
             TableKind::Function(table) if table.function.as_call().is_some_and(|call| self.is_changes(call)) => {
                 return self.changes_of_table(node);
+            }
+            TableKind::Function(table) if table.function.as_call().is_some_and(|call| self.is_promql(call)) => {
+                return self.promql(node);
             }
             TableKind::Function(_) => self.table_function(node),
             TableKind::Join(join) => {

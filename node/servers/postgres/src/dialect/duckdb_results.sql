@@ -12,6 +12,11 @@ CREATE MACRO "percentile_cont asc"($shares array, $x), "percentile_cont desc"($s
 CREATE MACRO "percentile_disc asc"($shares array, $x), "percentile_disc desc"($shares array, $x) RETURNS array;
 CREATE MACRO "percentile_cont asc", "percentile_cont desc", median($x integer) RETURNS float;
 CREATE MACRO "percentile_disc asc", "percentile_disc desc", "mode asc", "mode desc", time_bucket($width, $x) RETURNS last;
+CREATE MACRO time_bucket($width, $x timestamptz, $rest), time_bucket_gapfill($width, $x timestamptz, $rest) RETURNS timestamptz;
+CREATE MACRO time_bucket_gapfill($width, $x timestamp, $rest) RETURNS timestamp;
+CREATE MACRO time_bucket_gapfill($width, $x date, $rest) RETURNS date;
+CREATE MACRO time_bucket_gapfill($width, $x integer, $rest) RETURNS bigint;
+CREATE MACRO locf, interpolate($x integer, $rest), interpolate($x float, $rest) RETURNS first;
 CREATE MACRO list RETURNS list;
 CREATE MACRO list_transform RETURNS array;
 CREATE MACRO list_extract, list_max, list_min RETURNS element;
@@ -19,7 +24,9 @@ CREATE MACRO timezone($zone, $x timestamptz), localtimestamp, epoch_ms($x intege
 CREATE MACRO timezone($zone, $x timestamp), statement_timestamp RETURNS timestamptz;
 CREATE MACRO localtime RETURNS time;
 CREATE MACRO epoch_ms($x moment), grouping, generate_subscripts, hashtext, pg_backend_pid, ntile RETURNS bigint;
-CREATE MACRO percent_rank, cume_dist, "**" RETURNS float;
+CREATE MACRO percent_rank, cume_dist, "**", approx_percentile RETURNS float;
+CREATE MACRO approx_percentile_array RETURNS floats;
+CREATE MACRO distinct_count RETURNS bigint;
 CREATE MACRO "overlaps", "not similar to", "like any", "ilike any", "like all", "^@", regexp_like RETURNS bool;
 CREATE MACRO json_extract($j, $path text), json_extract_path($j, $path text), array_to_json RETURNS json;
 CREATE MACRO

@@ -76,6 +76,24 @@ impl Rewriter<'_, '_> {
             {
                 self.expand_with(&picture::to_number(&format)?, &[value]).map(Some)
             }
+            // DuckDB's buckets of hours ignore summer time. With a fourth argument, they are TimescaleDB's.
+            "time_bucket"
+                if self.state.context.has_semantics
+                    && let [_, _, zone] = arguments[..]
+                    && (literal::string(zone).is_some() || zone.len() > 2 && zone[0].is(&["timezone"])) =>
+            {
+                let end = term::span(zone).end;
+                self.replace(end..end, ", origin := NULL".to_owned()).map(|()| None)
+            }
+            // A sum of bigints is a numeric here, which is not rounded as the HUGEINT that it is to DuckDB.
+            "interpolate"
+                if let Some(value) = arguments.first()
+                    && self.kind(value) == "numeric" =>
+            {
+                let span = term::span(value);
+                self.replace(span.start..span.start, "CAST(".to_owned())?;
+                self.replace(span.end..span.end, " AS DOUBLE)".to_owned()).map(|()| None)
+            }
             "make_interval" => self.make_interval(&arguments).map(Some),
             _ => refusals::check_function(name).and_then(|()| self.guarded_call(call)),
         }
