@@ -39,7 +39,8 @@ fn list_length(value: &Expr) -> Option<u64> {
 
 /// Moves the FILTER of an aggregate into its value, since DuckDB allows none for a macro. Returns whether it did.
 pub(crate) fn inline_filter(node: &mut Expr) -> bool {
-    let ExprKind::Function(Function { call, filter, .. }) = &mut node.kind else { return false };
+    let ExprKind::Function(aggregate) = &mut node.kind else { return false };
+    let Function { call, filter, .. } = &mut **aggregate;
     if filter.is_none() || call.names_arguments() || !AGGREGATES.contains(&call.lower_name().as_str()) {
         return false;
     }
