@@ -17,6 +17,8 @@ const TABLES: [&str; 2] = [
     "CREATE TABLE sensors (sensor VARCHAR PRIMARY KEY, floor INTEGER)",
 ];
 const SENSORS: u64 = 100;
+/// A latency in microseconds for the number `i`. It is log-logistic, with a median of 50 ms and a long tail.
+const LATENCY: &str = "(50000 * pow(1e6 / (hash(i) % 999999 + 1) - 1, 0.4))::BIGINT";
 const MONTH_MICROS: u64 = 30 * 86_400_000_000;
 const STATEMENT_ROWS: u64 = 500_000;
 /// So many statements load at once, so that the gateway and the workers do not wait for each other.
@@ -60,7 +62,7 @@ pub(crate) async fn run(bench: &Bench<'_>, target: &Target) -> anyhow::Result<()
     print_line!("rollup: {rows} samples of {SENSORS} sensors over 30 days");
     let insert = |from: u64, to: u64| {
         format!(
-            "INSERT INTO samples SELECT make_timestamp(i * {}), 'sensor ' || i % {SENSORS}, hash(i) % 1000 \
+            "INSERT INTO samples SELECT make_timestamp(i * {}), 'sensor ' || i % {SENSORS}, {LATENCY} \
              FROM range({from}, {to}) AS numbers(i)",
             MONTH_MICROS / rows.max(1)
         )
