@@ -65,7 +65,7 @@ pub use reduce::{
 };
 pub use resolve::{
     Authority, BuiltInNames, Dialect, Environment, MetricTables, PromqlCall, Qualified, Resolution, qualify_condition,
-    qualify_new, qualify_stored, quote_stars, resolve, storage_path, view_path,
+    qualify_new, qualify_stored, quote_stars, resolve, resolve_body, storage_path, view_path,
 };
 pub use tree::{Tree, TreeError};
 pub use whole_rows::narrow_whole_rows;

@@ -94,6 +94,17 @@ pub fn resolve<E: Environment>(
     resolve_in(tree, catalog, path, Scope { path: path.clone(), ..Scope::default() }, Vec::new(), environment)
 }
 
+/// The same for the body of a macro, whose arguments are not known yet.
+pub fn resolve_body<E: Environment>(
+    tree: &mut Tree,
+    catalog: &Catalog,
+    path: &SearchPath,
+    environment: &E,
+) -> Result<Resolution, E::Error> {
+    let scope = Scope { path: path.clone(), lacks_arguments: true, ..Scope::default() };
+    resolve_in(tree, catalog, path, scope, Vec::new(), environment)
+}
+
 /// `path` is the session's.
 fn resolve_in<E: Environment>(
     tree: &mut Tree,
@@ -201,6 +212,8 @@ struct Scope<'a> {
     guarded: Vec<guard::Guarded>,
     /// The arguments of the macro whose body this is.
     arguments: Vec<macros::BoundArgument>,
+    /// Whether this is the body of a macro that is only being defined. Its parameters look like columns.
+    lacks_arguments: bool,
 }
 
 /// Whether an item keeps the name of its column if the names in it change.

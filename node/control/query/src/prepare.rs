@@ -18,7 +18,7 @@ use raftduck_sql::materialized::{Coverage, table_with_row_ids};
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{
     Authority, BuiltInNames, Clock, Columns, Dialect, Environment, HeapBytes, PromqlCall, Resolution, StatementInfo,
-    Tree, aggregates, bind, check, has_early_subqueries, keep_limits, keys, name, resolve, storage_path,
+    Tree, aggregates, bind, check, has_early_subqueries, keep_limits, keys, name, resolve, resolve_body, storage_path,
     truncates_to_hours, unnamed_expressions, without_states,
 };
 
@@ -62,6 +62,8 @@ pub enum Names {
     Written(SearchPath),
     /// The same, and incremental views read these stored segments.
     Covered(SearchPath, BTreeMap<ObjectId, Coverage>),
+    /// The text is the body of a new macro.
+    Body(SearchPath),
     /// The text selects samples for PromQL.
     Authorized(Arc<Authority>),
     /// The text is made from the definition of an incremental view.
@@ -189,7 +191,7 @@ impl<'a> Execution<'a> {
     ) -> BoxFuture<'a, Result<Arc<Parsed>, StatementError>> {
         Box::pin(async move {
             // Sessions without temporary objects share their entries in the cache.
-            if let Names::Written(path) | Names::Covered(path, _) = &mut names {
+            if let Names::Written(path) | Names::Covered(path, _) | Names::Body(path) = &mut names {
                 path.temporary.take_if(|schema| !catalog.has_schema(schema));
                 // The tables that a statement has added to its own copy of the catalog need no right.
                 let own = catalog.tables.range(TableId::FIRST_STAND_IN..);
@@ -204,7 +206,8 @@ impl<'a> Execution<'a> {
             let (sql, catalog, objects) = (text.to_owned(), catalog.clone(), self.asked.call.objects.clone());
             let parse = move |scratch: &Scratch| {
                 let parsed = parse(scratch, &sql, &catalog, &names, is_zoned);
-                if let (Err(StatementError::Forbidden(_)), Names::Written(path)) = (&parsed, names) {
+                if let (Err(StatementError::Forbidden(_)), Names::Written(path) | Names::Body(path)) = (&parsed, names)
+                {
                     // The audit log names all that it would have read.
                     let names = Names::Written(SearchPath { visible: None, rights: Arc::default(), ..path });
                     parse(scratch, &sql, &catalog, &names, is_zoned)
@@ -381,6 +384,9 @@ fn parse(
     let (mut tree, mut resolution) = match names {
         Names::Written(path) => resolved(scratch, &mut json, catalog, path)?,
         Names::Covered(path, coverages) => resolved_in(&environment(Some(coverages)), &mut json, path)?,
+        Names::Body(path) => resolved_by(&mut json, path.visible.is_some(), |tree| {
+            resolve_body(tree, catalog, path, &environment(None))
+        })?,
         Names::Authorized(authority) => {
             resolved_by(&mut json, false, |tree| authority.resolve(tree, catalog, &environment(None)))?
         }

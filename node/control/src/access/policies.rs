@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use raftduck_cluster::catalog::definitions::ScratchDialect;
-use raftduck_model::Table;
 use raftduck_model::access::{AccessError, AccessOp, Class, PUBLIC, Policy, Privileges, Securable};
 use raftduck_model::catalog::{ObjectKind, ObjectName, SearchPath};
+use raftduck_model::{Feature, Table};
 use raftduck_query::StatementError;
 use raftduck_query::prepare::Names;
 use raftduck_sql::head::PolicyChange;
@@ -115,6 +115,9 @@ impl Planner<'_> {
         relations.extend(parsed.relations().iter().map(|name| name.to_ascii_lowercase()));
         if parsed.has_parameters() {
             return Err(invalid("a policy cannot have parameters"));
+        }
+        if parsed.calls_timescale() {
+            self.meta.require(Feature::TimescaleViews)?;
         }
         match work.result_columns(work.prepare_as(&query, &self.meta, names).await?).await?.as_deref() {
             Some([(_, kind)]) if kind == "BOOLEAN" => Ok(sql),

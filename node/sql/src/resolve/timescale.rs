@@ -71,7 +71,7 @@ impl<E: Environment> Resolver<'_, E> {
     // If it were inlined, each level of a tree would take its stack.
     #[inline(never)]
     pub(super) fn timescale(&mut self, node: &mut Select) -> Result<(), E::Error> {
-        if !node.has_outside_subqueries(|expr| Builtin::of(expr).is_some()) {
+        if self.scope.lacks_arguments || !node.has_outside_subqueries(|expr| Builtin::of(expr).is_some()) {
             return Ok(());
         }
         let (relations, fills_gaps) = (self.relations_of(&node.from), node.has_outside_subqueries(is_gapfill));

@@ -330,16 +330,18 @@ impl Planner<'_> {
 
     /// Checks the syntax, and the tables and functions that the macro names.
     async fn check_macro(&self, definition: &Macro) -> Result<(), StatementError> {
+        let names = Names::Body(self.work.search_path());
         for overload in &definition.overloads {
             let kinds = overload.parameters.iter().filter_map(|parameter| parameter.kind.as_ref());
             let values = overload.parameters.iter().filter_map(|parameter| parameter.default.as_ref());
             let items = values.chain([&overload.body]).map(|value| format!("({value}\n)"));
             let items: Vec<String> = items.chain(kinds.map(|kind| format!("CAST(NULL AS {kind}\n)"))).collect();
-            if self.work.parse(&format!("SELECT {}", items.join(", ")), &self.meta).await?.has_parameters() {
+            let query = format!("SELECT {}", items.join(", "));
+            if self.work.parse_as(&query, &self.meta, names.clone()).await?.has_parameters() {
                 return Err(StatementError::statement("a macro cannot contain $1 or ?: give it a parameter instead"));
             }
             if definition.is_table {
-                self.work.parse(&overload.body, &self.meta).await?;
+                self.work.parse_as(&overload.body, &self.meta, names.clone()).await?;
             } else {
                 self.check_macro_columns(overload).await?;
             }
