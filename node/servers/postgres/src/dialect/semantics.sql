@@ -81,6 +81,13 @@ CREATE MACRO "-"($a timestamptz, $b moment), "-"($a moment, $b timestamptz)
 AS make_timestamp(epoch_us($a::TIMESTAMPTZ)) - make_timestamp(epoch_us($b::TIMESTAMPTZ));
 CREATE MACRO "at time zone"($day date, $zone) RETURNS timestamp;
 CREATE MACRO timezone($zone, $day date) RETURNS timestamp AS timezone($zone, $day::TIMESTAMPTZ);
+-- TimescaleDB's `time_bucket`, whose buckets of hours follow summer time. A time that the clocks show twice means the
+-- later one, which may be after the row's. It has only DuckDB's functions, so that a table's definition can have it too.
+CREATE MACRO _pg_zoned_bucket($width, $time, $zone) AS _pg_bucket_from(
+    $width::INTERVAL, $time::TIMESTAMPTZ, timezone($zone, time_bucket($width::INTERVAL, timezone($zone, $time::TIMESTAMPTZ)))
+);
+CREATE MACRO _pg_bucket_from($width, $time, $start)
+AS CASE WHEN $start > $time THEN time_bucket($width, $time, $start) ELSE $start END;
 CREATE MACRO "truncate century"($day date) RETURNS timestamptz
 AS (date_trunc('century', $day - to_years(1)) + to_years(1))::TIMESTAMPTZ;
 CREATE MACRO "truncate millennium"($day date) RETURNS timestamptz

@@ -9,7 +9,7 @@ use crate::catalog::views::{INFORMATION_SCHEMA, PG_CATALOG};
 use crate::dialect::kind::{self, Kind};
 use crate::dialect::macros::{self, Level, MODIFIERS, Macro, OID, REST};
 use crate::dialect::term::{self, Call, Term};
-use crate::dialect::{literal, picture, refusals};
+use crate::dialect::{clause, literal, picture, refusals};
 use crate::error::{Error, Result};
 
 /// A chain of operators has no brackets that would bound the recursion.
@@ -76,14 +76,16 @@ impl Rewriter<'_, '_> {
             {
                 self.expand_with(&picture::to_number(&format)?, &[value]).map(Some)
             }
-            // DuckDB's buckets of hours ignore summer time. With a fourth argument, they are TimescaleDB's.
             "time_bucket"
                 if self.state.context.has_semantics
-                    && let [_, _, zone] = arguments[..]
-                    && (literal::string(zone).is_some() || zone.len() > 2 && zone[0].is(&["timezone"])) =>
+                    && let [width, time, third] = arguments[..]
+                    && let Some(width) = argument_for(width, "bucket_width")
+                    && let Some(time) = argument_for(time, "ts")
+                    && let Some(zone) = argument_for(third, "timezone")
+                    // Otherwise, it may be an origin or an offset.
+                    && (zone.len() < third.len() || literal::string(zone).is_some() || self.kind(zone) == "text") =>
             {
-                let end = term::span(zone).end;
-                self.replace(end..end, ", origin := NULL".to_owned()).map(|()| None)
+                self.expand_with("_pg_zoned_bucket($1, $2, $3)", &[width, time, zone]).map(Some)
             }
             // A sum of bigints is a numeric here, which is not rounded as the HUGEINT that it is to DuckDB.
             "interpolate"
@@ -225,6 +227,16 @@ impl Rewriter<'_, '_> {
             true => self.expand(&format!("{value}::{to}"), &[]).map(Some),
             false => self.expand(&format!("$x::{to}"), &[("$x", value)]).map(Some),
         }
+    }
+}
+
+/// The value of an argument, unless it has the name of another parameter.
+fn argument_for<'t, 'a>(argument: &'t [Term<'a>], parameter: &str) -> Option<&'t [Term<'a>]> {
+    match argument {
+        [name, rest @ ..] if rest.first().is_some_and(|arrow| arrow.is(&["=>", ":"])) => {
+            name.is(&[parameter]).then(|| clause::skip(rest, &["=>", ":", "="]))
+        }
+        _ => Some(argument),
     }
 }
 
