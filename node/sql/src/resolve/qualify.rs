@@ -15,6 +15,7 @@ use super::{Dialect, changes, column_name, is_named};
 use crate::ast::{BaseTable, Call, ColumnRef, Expr, ExprKind, LiteralKind, Location, NodeMut, Query, TableKind, Visit};
 use crate::expression::replace;
 use crate::node::constant;
+use crate::sketches;
 use crate::tree::Tree;
 
 /// A definition whose names have their schemas.
@@ -33,7 +34,7 @@ pub fn qualify_new<D: Dialect>(
     dialect: &D,
 ) -> Result<Qualified, D::Error> {
     let lookup = Lookup { catalog, built_in: dialect.built_in_names()?, path: author, within: None };
-    qualify(definition, schema, lookup, dialect)
+    qualify(definition, schema, lookup, &[], dialect)
 }
 
 /// Qualifies the condition of a policy.
@@ -49,29 +50,36 @@ pub fn qualify_condition<D: Dialect>(
 }
 
 /// Qualifies a definition of the catalog by what its names mean there. Earlier releases stored texts as written.
-pub fn qualify_stored<D: Dialect>(object: &Object, catalog: &Catalog, dialect: &D) -> Result<Qualified, D::Error> {
+/// `changing` are the names that the catalog's next change gives or takes, in lower case.
+pub fn qualify_stored<D: Dialect>(
+    object: &Object,
+    catalog: &Catalog,
+    changing: &[String],
+    dialect: &D,
+) -> Result<Qualified, D::Error> {
     let path = SearchPath { schemas: vec![object.name.schema.clone()], ..SearchPath::default() };
     let lookup = Lookup { catalog, built_in: dialect.built_in_names()?, path: &path, within: Some(object) };
-    qualify(&object.definition, &object.name.schema, lookup, dialect)
+    qualify(&object.definition, &object.name.schema, lookup, changing, dialect)
 }
 
 fn qualify<D: Dialect>(
     definition: &Definition,
     schema: &SchemaName,
     lookup: Lookup<'_, '_>,
+    changing: &[String],
     dialect: &D,
 ) -> Result<Qualified, D::Error> {
     let mut definition = definition.clone();
     let uses = match &mut definition {
         Definition::View(view) => {
             let path = view_path(schema, &view.path, lookup.path);
-            let mut qualifier = Qualifier::new(Lookup { path: &path, ..lookup }, dialect);
+            let mut qualifier = Qualifier { changing, ..Qualifier::new(Lookup { path: &path, ..lookup }, dialect) };
             qualifier.has_only_main = path.schemas.iter().all(SchemaName::is_main);
             qualifier.text(&mut view.sql, Form::Query)?;
             qualifier.uses
         }
         Definition::Macro(called) => {
-            let mut qualifier = Qualifier::new(lookup, dialect);
+            let mut qualifier = Qualifier { changing, ..Qualifier::new(lookup, dialect) };
             for overload in &mut called.overloads {
                 qualifier.variables = overload.parameters.iter().map(|parameter| parameter.name.clone()).collect();
                 for parameter in &mut overload.parameters {
@@ -115,6 +123,8 @@ impl Form {
 struct Qualifier<'a, D> {
     lookup: Lookup<'a, 'a>,
     dialect: &'a D,
+    /// See [`qualify_stored`].
+    changing: &'a [String],
     /// Whether every reader looks names up in `main` alone, so that they need no schema.
     has_only_main: bool,
     /// The parameters of the macro, and of its lambdas. In `x.f()`, they hide schemas.
@@ -129,7 +139,7 @@ struct Qualifier<'a, D> {
 impl<'a, D: Dialect> Qualifier<'a, D> {
     fn new(lookup: Lookup<'a, 'a>, dialect: &'a D) -> Self {
         let (variables, clauses, prefixes, uses) = Default::default();
-        Self { lookup, dialect, has_only_main: false, variables, clauses, prefixes, uses }
+        Self { lookup, dialect, changing: &[], has_only_main: false, variables, clauses, prefixes, uses }
     }
 
     /// Keeps the author's layout and comments if inserting the schemas is enough. Otherwise DuckDB prints the text.
@@ -316,11 +326,19 @@ impl<'a, D: Dialect> Qualifier<'a, D> {
         }
         let hides =
             |object: &Object| object.definition.kind() == kind && object.name.name.eq_ignore_ascii_case(&written.name);
+        let name = written.name.to_ascii_lowercase();
+        // Views of earlier releases may mean a younger macro by the name of a sketch's function, so any macro hides that.
+        let will_be_hidden = sketches::is_function(&name) && self.changing.contains(&name);
         let may_be_hidden = kind != ObjectKind::Type
             && written.schema.is_none()
-            && self.lookup.built_in.has(kind, &written.name)
-            && self.lookup.catalog.objects.iter().any(|object| hides(object));
+            && self.is_built_in(kind, &name)
+            && (will_be_hidden || self.lookup.catalog.objects.iter().any(|object| hides(object)));
         may_be_hidden.then(|| vec!["system".to_owned(), SchemaName::MAIN.to_string()])
+    }
+
+    fn is_built_in(&self, kind: ObjectKind, name: &str) -> bool {
+        self.lookup.built_in.has(kind, name)
+            || kind == ObjectKind::Macro && sketches::is_function(&name.to_ascii_lowercase())
     }
 
     /// The schema to write for a name that means an object of the schema `meant`. None if it can mean no other.
@@ -328,7 +346,7 @@ impl<'a, D: Dialect> Qualifier<'a, D> {
         let is_fixed = match written.schema.as_deref() {
             // `public` means `main` only until there is a schema of that name.
             Some(schema) => meant.is_temporary() || SchemaName::from(schema) == *meant,
-            None => self.has_only_main && meant.is_main() && !self.lookup.built_in.has(kind, &written.name),
+            None => self.has_only_main && meant.is_main() && !self.is_built_in(kind, &written.name),
         };
         (!is_fixed).then(|| if meant.is_temporary() { "temp".to_owned() } else { meant.to_string() })
     }

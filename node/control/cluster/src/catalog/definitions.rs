@@ -76,9 +76,10 @@ pub(super) async fn qualified(
     control: &Control,
     meta: Arc<Meta>,
     object: Arc<Object>,
+    changing: Vec<String>,
     deadline: Instant,
 ) -> Result<Qualified, NotQualified> {
-    let work = move |scratch: &Scratch| qualify_stored(&object, &meta, &ScratchDialect(scratch));
+    let work = move |scratch: &Scratch| qualify_stored(&object, &meta, &changing, &ScratchDialect(scratch));
     let done = control.scratch.run(Caller::Anonymous, deadline, work).await;
     done.map_err(|error| NotQualified(error.to_string()))?.map_err(|error| NotQualified(error.to_string()))
 }
@@ -94,7 +95,7 @@ impl Control {
                     all.push((object.clone(), BTreeSet::new()));
                     continue;
                 }
-                let done = qualified(self, meta.clone(), object.clone(), self.deadline()).await;
+                let done = qualified(self, meta.clone(), object.clone(), Vec::new(), self.deadline()).await;
                 let Qualified { definition, uses } = done.map_err(|error| Problem::busy(error.to_string()))?;
                 all.push((Arc::new(Object { definition, ..Object::clone(object) }), uses));
             }

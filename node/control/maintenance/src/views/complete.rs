@@ -11,7 +11,7 @@ use super::storage::{ViewStorage, change, drop_table, dropped};
 pub(super) async fn refresh(storage: ViewStorage<'_>) -> Result<(), StatementError> {
     // As a statement of its own, the text would call a later macro that hides a built-in function.
     let (object, meta) = (storage.view.object.clone(), storage.work.control.view().meta.clone());
-    let qualified = storage.work.scratch(move |scratch| qualify_stored(&object, &meta, &ScratchDialect(scratch)));
+    let qualified = storage.work.scratch(move |scratch| qualify_stored(&object, &meta, &[], &ScratchDialect(scratch)));
     let Definition::View(view) = qualified.await??.definition else { return Err(dropped()) };
     let (query, materialization) = (&view.sql, storage.view.materialization);
     let next = storage.create(Storage::NextRows, storage.columns(query).await?).await?;

@@ -26,8 +26,10 @@ pub(super) async fn pin_names(control: &Control, command: &MetaCommand, deadline
         return Ok(());
     }
     let view = newest_view(control, deadline).await.map_err(|error| ChangeError::Untried(error.to_string()))?;
+    let changing: Vec<String> =
+        ops.iter().flat_map(|op| names_of(&view.meta, op)).map(|name| name.name.to_ascii_lowercase()).collect();
     for (object, needs_pin) in affected(&view.meta, &ops) {
-        let done = qualified(control, view.meta.clone(), object.clone(), deadline).await;
+        let done = qualified(control, view.meta.clone(), object.clone(), changing.clone(), deadline).await;
         let definition = done.map_err(|error| ChangeError::Untried(error.to_string()))?.definition;
         if definition == object.definition {
             continue;
