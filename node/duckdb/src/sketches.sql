@@ -1,6 +1,7 @@
 -- Mergeable sketches for percentiles and distinct counts. docs/internals/sketches.md has their format, which is fixed.
 -- Stored views call these macros by name. Workers run them, so their time has to stay that of sorting their input: a
--- slice such as `list[a:b]` in a lambda would make it quadratic.
+-- slice such as `list[a:b]` in a lambda would make it quadratic. After a join, thousands of rows may share one sketch,
+-- and `list_transform` would copy its items for each, outside of `memory_limit`. So only aggregates use that on them.
 --
 -- `list_transform([value], lambda name: …)[1]` evaluates a value once, whereas DuckDB copies an argument to each use.
 -- A macro can have OVER only if it has a single aggregate.
@@ -10,6 +11,15 @@ CREATE MACRO raftduck_runs(sorted) AS list_transform([sorted], lambda items: lis
     [list_filter(range(1, len(items) + 1), lambda i: items[i] IS DISTINCT FROM items[i + 1])],
     lambda ends: list_transform(ends, lambda e, i: range(coalesce(ends[i - 1], 0) + 1, e + 1))
 )[1])[1];
+
+-- Users can write any STRUCT. One whose lists do not fit each other would shift the counts of those it is merged with.
+CREATE MACRO raftduck_kind(sketch) AS CASE
+    WHEN sketch['kind'] = 'ddsketch' AND sketch['size'] = 51 AND len(sketch['keys']) BETWEEN 1 AND 10000
+        AND len(sketch['counts']) = 16 * len(sketch['keys']) THEN 'ddsketch'
+    WHEN sketch['kind'] = 'hyperloglog' AND sketch['size'] <= 262144 AND len(sketch['keys']) BETWEEN 1 AND sketch['size']
+        AND len(sketch['counts']) = len(sketch['keys']) THEN 'hyperloglog'
+    ELSE 'invalid'
+END;
 
 CREATE MACRO percentile_agg(v DOUBLE) AS list_transform(
     list_transform(
@@ -36,17 +46,17 @@ CREATE MACRO percentile_agg(v DOUBLE) AS list_transform(
 )[1];
 
 -- The search carries the number of values that it still has to pass, and then minus the position that it has found.
+-- The factor below 1 keeps a product such as 0.07 * 100 = 7.000000000000001 from being rounded up.
 CREATE MACRO raftduck_percentile(fraction, sketch) AS list_transform(
     list_transform(
         [CASE
             WHEN sketch IS NULL OR fraction IS NULL THEN NULL
-            WHEN sketch['kind'] <> 'ddsketch' OR sketch['size'] <> 51 OR len(sketch['counts']) > 160000
-                THEN error('approx_percentile takes a sketch from percentile_agg')
+            WHEN raftduck_kind(sketch) <> 'ddsketch' THEN error('approx_percentile takes a sketch from percentile_agg')
             WHEN fraction NOT BETWEEN 0 AND 1 THEN error('a percentile has to be between 0 and 1')
             ELSE -1 - list_reduce(
                 sketch['counts'],
                 lambda rest, n, i: CASE WHEN rest < 0 THEN rest WHEN rest <= n THEN -i ELSE rest - n END,
-                greatest(1, CAST(ceil(CAST(fraction AS DECIMAL(38, 12)) * list_sum(sketch['counts'])) AS BIGINT))
+                greatest(1, CAST(ceil(fraction * list_sum(sketch['counts']) * (1 - 1e-15)) AS BIGINT))
             )
         END],
         lambda cell: sketch['keys'][cell // 16 + 1] * 16 + cell % 16
@@ -118,9 +128,12 @@ CREATE MACRO hyperloglog(buckets, v) AS list_transform(
 
 -- The improved raw estimator of Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017).
 CREATE MACRO distinct_count(sketch) AS list_transform([sketch], lambda given: CASE
-    WHEN given['kind'] <> 'hyperloglog' THEN error('distinct_count takes a sketch from hyperloglog')
+    WHEN given IS NULL THEN NULL
+    WHEN raftduck_kind(given) <> 'hyperloglog' OR list_min(given['counts']) < 1 OR list_max(given['counts']) > 46
+        THEN error('distinct_count takes a sketch from hyperloglog')
     ELSE CAST(given['size'] / (2 * ln(2)) / (
-        list_sum(list_transform(given['counts'], lambda n: 1 / (CAST(1 AS BIGINT) << n))) / given['size']
+        list_sum(list_transform(map_entries(list_histogram(given['counts'])), lambda rank:
+            rank['value'] / (CAST(1 AS BIGINT) << rank['key']))) / given['size']
         + list_sum(list_transform(range(26), lambda k:
             pow(1 - len(given['keys']) / given['size'], 1 << k) * greatest(1, (1 << k) // 2)))
     ) AS BIGINT)
@@ -154,6 +167,8 @@ CREATE MACRO "rollup"(sketch) AS list_transform(
         lambda one: one IS NOT NULL
     )],
     lambda found: CASE
+        WHEN list_contains(list_transform(found, lambda one: raftduck_kind(one)), 'invalid')
+            THEN error('rollup takes sketches from percentile_agg or hyperloglog')
         WHEN coalesce(len(found), 0) < 2 THEN found[1]
         WHEN list_unique(list_transform(found, lambda one: (one['kind'], one['size']))) > 1
             THEN error('rollup takes sketches of one kind and size')

@@ -63,9 +63,10 @@ const REFUSED: &[&str] = &[
     "current_query_id", "current_role", "current_setting", "current_transaction_id", "current_user", "currval",
     "finalize", "force_checkpoint", "get_block_size", "getenv", "getvariable", "glob", "in_search_path", "index_key",
     "json_deserialize_sql", "json_execute_serialized_sql", "json_serialize_plan", "json_serialize_sql", "nextval",
-    "obj_description", "parse_duckdb_log_message", "query", "query_table", "session_user", "set_config", "setseed",
-    "setval", "shobj_description", "sleep_ms", "sniff_csv", "to_aggregate_state", "txid_current", "user",
-    "variant_bytes_to_variant", "write_log",
+    "obj_description", "parse_duckdb_log_message", "query", "query_table", "raftduck_clamp", "raftduck_hash",
+    "raftduck_kind", "raftduck_merge", "raftduck_percentile", "raftduck_registers", "raftduck_runs", "session_user",
+    "set_config", "setseed", "setval", "shobj_description", "sleep_ms", "sniff_csv", "to_aggregate_state",
+    "txid_current", "user", "variant_bytes_to_variant", "write_log",
 ];
 
 /// Why a function is refused, and for those that read files what to do instead. The name is in lower case.
@@ -85,6 +86,8 @@ pub(crate) fn copies(name: &str) -> u64 {
     match name {
         "array_pop_back" | "array_to_string" | "array_to_string_comma_default" | "fmod" | "json_group_array" => 2,
         "json_group_object" | "nullif" | "split_part" | "weighted_avg" | "wavg" => 2,
+        "raftduck_quantile" | "raftduck_quantiles" => 2,
+        "hyperloglog" => 4,
         _ => 1,
     }
 }

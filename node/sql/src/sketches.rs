@@ -1,11 +1,12 @@
 //! The functions for mergeable sketches. They are macros that each DuckDB of ours has (`duckdb/src/sketches.sql`).
 
 use raftduck_model::Feature;
+use raftduck_model::catalog::MaterializedView;
 use raftduck_model::meta::Meta;
 
-use crate::ast::{Call, Expr, ExprKind, Function, LiteralKind, Op, Visit};
+use crate::ast::{Call, Expr, ExprKind, Function, LiteralKind, Op, Query, Star, Visit};
 use crate::functions::listed::{is_list, items};
-use crate::node::{cast, constant, function, integer, operator, with_arguments};
+use crate::node::{cast, constant, function, integer, operator, select, subquery, with_arguments};
 use crate::tree::Tree;
 
 const AGGREGATES: [&str; 3] = ["hyperloglog", "percentile_agg", "rollup"];
@@ -20,6 +21,16 @@ const VIEW_REGISTERS: usize = 4096;
 /// Whether it is one of these functions. The name is in lower case.
 pub(crate) fn is_function(name: &str) -> bool {
     AGGREGATES.contains(&name) || OF_ONE_VALUE.contains(&name) || OF_A_LIST.contains(&name)
+}
+
+pub(crate) fn is_aggregate(call: &Call) -> bool {
+    AGGREGATES.contains(&call.lower_name().as_str())
+}
+
+/// Whether it is one of the aggregates with OVER. No store may run that: each row gets a copy of its whole frame, outside
+/// of `memory_limit`.
+pub(crate) fn is_window(node: &Expr) -> bool {
+    node.as_window().is_some_and(|window| is_aggregate(&window.call))
 }
 
 /// Whether it is a call of one of these functions that a store may run.
@@ -41,7 +52,7 @@ fn list_length(value: &Expr) -> Option<u64> {
 pub(crate) fn inline_filter(node: &mut Expr) -> bool {
     let ExprKind::Function(aggregate) = &mut node.kind else { return false };
     let Function { call, filter, .. } = &mut **aggregate;
-    if filter.is_none() || call.names_arguments() || !AGGREGATES.contains(&call.lower_name().as_str()) {
+    if filter.is_none() || call.names_arguments() || !is_aggregate(call) {
         return false;
     }
     let Some(value) = call.arguments.last_mut() else { return false };
@@ -59,10 +70,30 @@ fn filtered(value: &Expr, filter: Option<Expr>) -> Expr {
 
 /// Computes DuckDB's approximate aggregates from sketches, which a view can store and merge.
 pub(crate) fn replace_approximations(tree: &mut Tree, catalog: &Meta) {
-    if !catalog.has(Feature::Sketches) {
-        return;
+    if catalog.has(Feature::Sketches) {
+        use_sketches(tree);
     }
-    tree.visit_exprs(|node| {
+}
+
+/// Gives a view's own query, which runs under row policies, the same estimates as the view's stored rows.
+pub(crate) fn estimated_as_stored(mut query: Query, view: MaterializedView<'_>) -> Query {
+    // Views of earlier releases keep DuckDB's estimates.
+    let has_sketches = |partial: &str| AGGREGATES.iter().any(|name| partial.contains(&format!("{name}(")));
+    if !view.incremental().is_some_and(|stored| has_sketches(&stored.partial)) {
+        return query;
+    }
+    if let Query::Select(own) = &mut query {
+        // The conditions of the policies are in there.
+        let from = std::mem::take(&mut own.from);
+        use_sketches(&mut **own);
+        own.from = from;
+    }
+    let names = view.view.columns.iter().map(|column| column.name.clone()).collect();
+    select(vec![Expr::new(Star::default())], subquery(query, "", names)).into()
+}
+
+fn use_sketches(part: &mut impl Visit) {
+    part.visit_exprs(|node| {
         if let Some(replacement) = node.as_function().and_then(from_sketch) {
             node.kind = replacement.kind;
         }

@@ -73,6 +73,8 @@ async fn a_view_follows_its_table_on_five_workers() -> Result<()> {
     check(&client, "events").await?;
     let plan = rows(&client, "EXPLAIN SELECT kind, percentile_agg(v) FROM events GROUP BY kind").await?.to_string();
     ensure!(plan.contains("ships answers"), "stores send their rows instead of sketches: {plan}");
+    let plan = rows(&client, "EXPLAIN SELECT percentile_agg(v) OVER (PARTITION BY id) FROM events").await?.to_string();
+    ensure!(plan.contains("with OVER"), "stores run the window: {plan}");
     Ok(())
 }
 

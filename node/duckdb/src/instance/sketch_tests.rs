@@ -37,8 +37,28 @@ fn estimates_are_within_their_errors_however_the_rows_are_divided() {
             FROM unnest([1.7976931348623157e308, -1.7976931348623157e308, 2.3e-308]) AS r(v) GROUP BY v)",
         "SELECT count(DISTINCT sketch) = 1 FROM (SELECT unnest([hyperloglog(64, i::TINYINT), hyperloglog(64, i::INTEGER),
             hyperloglog(64, i), hyperloglog(64, i::HUGEINT)]) AS sketch FROM range(-50, 50) AS r(i))",
+        "SELECT bool_and(round(found) = k) FROM (SELECT k, approx_percentile(k / n, percentile_agg(v)) AS found
+            FROM range(1, 30) a(n), range(1, 30) b(k), range(1, 30) c(v) WHERE k <= n AND v <= n GROUP BY n, k)",
     ] {
         assert_eq!(text(&connection, sql), "true", "{sql}");
+    }
+}
+
+#[test]
+fn a_struct_that_is_no_sketch_is_refused() {
+    let connection = database();
+    for value in [
+        "{kind: 'ddsketch', size: 51, keys: [1, 2], counts: [1]}",
+        "{kind: 'ddsketch', size: NULL::INTEGER, keys: [1], counts: range(16)}",
+        "{kind: 'hyperloglog', size: 16, keys: [1], counts: [1, 1]}",
+        "{kind: 'hyperloglog', size: 16, keys: range(1, 18), counts: range(1, 18)}",
+        "{kind: 'other', size: 16, keys: [1], counts: [1]}",
+    ] {
+        for call in ["rollup(s)", "distinct_count(s)", "approx_percentile(0.5, s)"] {
+            let sql = format!("SELECT {call} FROM (SELECT {value} AS s)");
+            let error = connection.execute_batch(&sql).unwrap_err().to_string();
+            assert!(error.contains(" takes "), "{sql}: {error}");
+        }
     }
 }
 

@@ -9,14 +9,16 @@ use std::collections::HashMap;
 use raftduck_model::meta::Meta;
 
 use super::CheckError;
-use crate::ast::{BaseTable, Expr, ExprKind, Materialized, Node, Query, Select, TableKind, TableRef, Visit};
-use crate::functions;
+use crate::ast::{BaseTable, Call, Expr, ExprKind, Materialized, Node, Query, Select, TableKind, TableRef, Visit};
 use crate::tree::Tree;
+use crate::{functions, sketches};
 
 /// The maximum number of expressions that the binder may add to the written ones. It takes up to 0.2 ms for each.
 /// (DuckDB 2.0.0; the worst cases were NULLIF in NULLIF, BETWEEN in BETWEEN, and columns that each use the previous
 /// alias twice.)
 const MAX_ADDED: u64 = 20_000;
+/// Binding the macro of a sketch takes about as long as this many of them.
+const SKETCH_EXPRESSIONS: u64 = 20;
 /// The maximum nesting depth of queries, joins and WITH clauses that use each other. Each level takes up to 15 KB of
 /// stack, see `raftduck_duckdb`'s `STATEMENT_STACK_BYTES`.
 const MAX_DEPTH: u64 = 250;
@@ -201,11 +203,11 @@ impl SizeEstimator<'_> {
                 let input = self.estimate(&between.input).times(2);
                 input.and(self.estimate(&between.lower)).and(self.estimate(&between.upper)).and(own(1))
             }
-            ExprKind::Function(function) => {
-                let copies = functions::copies(&function.call.lower_name());
-                self.estimate(&node.kind).times(copies).and(own(1))
+            kind => {
+                let name = node.as_call().map(Call::lower_name).unwrap_or_default();
+                let body = if sketches::is_function(&name) { SKETCH_EXPRESSIONS } else { 1 };
+                self.estimate(kind).times(functions::copies(&name)).and(own(body))
             }
-            kind => self.estimate(kind).and(own(1)),
         }
     }
 }

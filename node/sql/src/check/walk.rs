@@ -13,6 +13,7 @@ use crate::ast::{
 use crate::check::{CheckError, Columns, StatementInfo};
 use crate::clock::is_clock;
 use crate::functions::{self, Rule};
+use crate::sketches;
 use crate::tree::{Tree, defines_alias};
 
 mod from;
@@ -276,7 +277,15 @@ impl<'a> Walk<'a> {
     fn function(&mut self, node: &Expr, call: &Call) -> Result<(), CheckError> {
         self.call(node, call, functions::rule_of_call(call))?;
         let name = call.lower_name();
-        self.facts.has_sketches |= crate::sketches::is_function(&name);
+        self.facts.has_sketches |= sketches::is_function(&name);
+        // With OVER, DuckDB would apply it to the buckets of the values.
+        if call.distinct && sketches::is_aggregate(call) {
+            let advice = ": select the distinct values in a subquery";
+            return Err(unsupported(&format!("DISTINCT in {name}"), advice, node.location));
+        }
+        if sketches::is_window(node) {
+            self.needs_process(format!("{name} with OVER copies its frame for each row"));
+        }
         // The first argument may be before the function's name. Named arguments may be in any order.
         let before = usize::from(functions::is_called_on_column(call));
         let argument = |place: usize| {

@@ -16,6 +16,7 @@ use crate::ast::{self, BaseTable, Call, Expr, Query, Select, Star, TableKind, Ta
 use crate::check::CheckError;
 use crate::materialized;
 use crate::node::{limit, select, statement, subquery};
+use crate::sketches::estimated_as_stored;
 
 impl<'a, E: Environment> Resolver<'a, E> {
     pub(super) fn base_table(&mut self, node: &mut TableRef) -> Result<(), E::Error> {
@@ -189,7 +190,7 @@ impl<'a, E: Environment> Resolver<'a, E> {
     /// The query for the rows of a materialized view, whose names are looked up in `path`.
     fn materialized(&mut self, view: MaterializedView<'a>, path: SearchPath) -> Result<Query, E::Error> {
         if let Some(query) = self.filtered(view, &path)? {
-            return Ok(query);
+            return Ok(estimated_as_stored(query, view));
         }
         let (object, sql) =
             (view.object, materialized::query(view, self.catalog, self.environment.coverage(view.object.id))?);

@@ -5,6 +5,7 @@ use crate::ast::{Expr, ExprKind, Function, Subquery, Visit};
 use crate::reduce::merge::is_aggregate;
 use crate::reduce::scope::Resolved;
 use crate::reduce::source::is_deterministic;
+use crate::sketches;
 
 impl<'a> LocalChecker<'a> {
     /// Checks the expressions of a clause.
@@ -35,6 +36,9 @@ impl<'a> LocalChecker<'a> {
             // Such an aggregate combines all rows of the outer query, which may contain no other sign of grouping.
             ExprKind::Function(function) if self.is_outer_aggregate(function) => {
                 return Err(format!("{} in a subquery aggregates rows of the outer query", function.call.name));
+            }
+            ExprKind::Window(window) if sketches::is_window(value) => {
+                return Err(format!("{} with OVER may not run on stores", window.call.name));
             }
             ExprKind::Function(_) | ExprKind::Window(_) => {}
             _ if value.is_builtin() || value.is_json_path() => {}
