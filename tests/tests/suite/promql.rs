@@ -9,6 +9,7 @@ use raftduck_wire::client::{Client, direct};
 use raftduck_wire::http::SqlRequest;
 use serde_json::{Value, json};
 use tokio_postgres::NoTls;
+use tokio_postgres::types::Type;
 
 const SAMPLES: &str =
     "CREATE TABLE metric_samples (name VARCHAR, labels VARCHAR, ts TIMESTAMP, value DOUBLE) PARTITIONED BY (labels)";
@@ -128,6 +129,8 @@ async fn all_selectors_and_tables_are_read_in_one_snapshot() -> Result<()> {
     let url = format!("postgres://anyone:{TOKEN}@{}/raftduck", cluster.postgres_address(0));
     let (postgres, connection) = tokio_postgres::connect(&url, NoTls).await?;
     tokio::spawn(connection);
+    let ranged = postgres.prepare("SELECT value FROM promql($1, $2, $3, $4)").await?;
+    assert_eq!(ranged.params()[1..], [Type::TIMESTAMPTZ, Type::TIMESTAMPTZ, Type::INTERVAL]);
     let prepared = postgres.prepare(&format!("SELECT value FROM promql($1, '{TIME}') WHERE value > $2")).await?;
     let sum = async || anyhow::Ok(postgres.query_one(&prepared, &[&"sum(a)", &0_f64]).await?.try_get::<_, f64>(0)?);
     postgres.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;

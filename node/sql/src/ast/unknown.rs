@@ -32,6 +32,12 @@ pub enum Raw {
     Query(Query),
 }
 
+impl Unknown {
+    pub(crate) fn get(&self, key: &str) -> Option<&Raw> {
+        self.0.iter().find(|(own, _)| own == key).map(|(_, value)| value)
+    }
+}
+
 impl Default for Raw {
     fn default() -> Self {
         Self::Scalar(Value::Null)

@@ -9,7 +9,7 @@ use raftduck_model::{Column, ColumnType, SchemaVersion, Table, TableId};
 
 use super::guard::POLICY;
 use super::{Environment, Resolution, Resolver, Scope, resolve_in, view_path};
-use crate::ast::{BaseTable, Call, Expr, TableKind, TableRef, Visit};
+use crate::ast::{BaseTable, Call, Expr, Raw, TableKind, TableRef, Visit};
 use crate::check::CheckError;
 use crate::clock::is_clock;
 use crate::node::{cast, function, select, statement};
@@ -107,7 +107,17 @@ impl<E: Environment> Resolver<'_, E> {
         let TableKind::Function(called) = &mut node.kind else { return Ok(()) };
         self.part(&mut called.function.kind)?;
         let Some(call) = called.function.as_call() else { return Ok(()) };
-        let arguments = self.environment.unparse(&arguments(call, offset)?.to_json())?;
+        let invalid = |why: &str| CheckError::Invalid(why.to_owned(), offset);
+        if called.unknown.get("with_ordinality").and_then(Raw::as_str) == Some("WITH_ORDINALITY") {
+            return Err(invalid("promql() cannot have WITH ORDINALITY: use row_number()").into());
+        }
+        let reads_rows = |part: &Expr| part.is_subquery() || part.is_column() && !is_clock(part);
+        if !self.scope.lacks_arguments && call.values().any(|value| value.has(reads_rows)) {
+            let why = "the arguments of promql() cannot have columns or subqueries: use constants or parameters";
+            return Err(invalid(why).into());
+        }
+        let usage = "write promql('query'), promql('query', time) or promql('query', start, end, step)";
+        let arguments = self.environment.unparse(&arguments(call).ok_or_else(|| invalid(usage))?.to_json())?;
         let column_aliases = called.column_aliases.clone();
         let authority = Authority::new(self.session, &self.scope.path, self.readers.clone());
         let reads = self.probe(&authority)?;
@@ -135,25 +145,19 @@ impl<E: Environment> Resolver<'_, E> {
     }
 }
 
-/// See [`PromqlCall::arguments`].
-fn arguments(call: &Call, offset: Option<usize>) -> Result<Tree, CheckError> {
-    let invalid = |why: &str| CheckError::Invalid(why.to_owned(), offset);
+/// See [`PromqlCall::arguments`]. None if the function has no such form.
+fn arguments(call: &Call) -> Option<Tree> {
     let kinds: &[&str] = match call.arguments.len() {
         1 if !call.names_arguments() => &[],
         2 if !call.names_arguments() => &["TIMESTAMPTZ"],
         4 if !call.names_arguments() => &["TIMESTAMPTZ", "TIMESTAMPTZ", "INTERVAL"],
-        _ => return Err(invalid("write promql('query'), promql('query', time) or promql('query', start, end, step)")),
+        _ => return None,
     };
-    if call.values().any(|value| value.has(|part| part.is_subquery() || part.is_column() && !is_clock(part))) {
-        return Err(invalid(
-            "the arguments of promql() cannot have columns or subqueries: use constants or parameters",
-        ));
-    }
     let mut values = call.values().map(Expr::unnamed);
     let text = values.next();
     let times = values.zip(kinds).map(|(value, kind)| function("epoch_us", vec![cast(value, kind)]));
     let item = |(place, value): (usize, Expr)| cast(value, "VARCHAR").named(&format!("value_{place}"));
-    Ok(statement(select(text.into_iter().chain(times).enumerate().map(item).collect(), TableRef::default())))
+    Some(statement(select(text.into_iter().chain(times).enumerate().map(item).collect(), TableRef::default())))
 }
 
 fn result_table(number: u32) -> Table {

@@ -2,6 +2,7 @@
 
 use raftduck_duckdb::Scratch;
 use raftduck_model::ident::quote;
+use raftduck_model::promql;
 use raftduck_sql::infer::{parameter, probes};
 use raftduck_sql::{Change, Insert, ParsedStatement, Tree};
 
@@ -23,7 +24,7 @@ impl Execution<'_> {
             }
             _ => return Ok(()),
         };
-        let declared = types.to_vec();
+        let (declared, arguments) = (types.to_vec(), self.promql_arguments(&query).await?);
         let read = move |scratch: &Scratch| {
             let tree = Tree::parse(&scratch.parse(&query).ok().filter(|json| json.len() <= TREE_BYTES)?).ok()?;
             let rows = tree.rows().iter().map(Vec::as_slice).chain([tree.query().items()]);
@@ -37,8 +38,10 @@ impl Execution<'_> {
             if declared.iter().zip(1..).all(has_type) {
                 return Some((known, Vec::new()));
             }
+            let arguments = arguments.iter().filter_map(|sql| Tree::parse(&scratch.parse(sql).ok()?).ok());
             let probes = probes(&tree, &declared)
                 .into_iter()
+                .chain(arguments.flat_map(|tree| probes(&tree, &declared)))
                 .filter_map(|probe| Some((scratch.unparse(&probe.query.to_json()).ok()?, probe.uses)));
             Some((known, probes.collect::<Vec<_>>()))
         };
@@ -71,6 +74,19 @@ impl Execution<'_> {
             }
         }
         Ok(())
+    }
+
+    /// For each call of `promql()`, a query that casts its arguments. Only resolving tells it from a user's macro.
+    async fn promql_arguments(self, query: &str) -> Result<Vec<String>, StatementError> {
+        if !query.to_ascii_lowercase().contains(promql::FUNCTION) {
+            return Ok(Vec::new());
+        }
+        let catalog = self.view_for(query).meta.clone();
+        match self.parse(query, &catalog).await {
+            Ok(parsed) => Ok(parsed.promql_calls().iter().map(|call| call.arguments.clone()).collect()),
+            Err(StatementError::Busy) => Err(StatementError::Busy),
+            Err(_) => Ok(Vec::new()),
+        }
     }
 
     /// The types of the columns that an INSERT fills by position.

@@ -3,10 +3,16 @@
 use raftduck_duckdb::Scratch;
 use raftduck_model::Feature;
 use raftduck_model::meta::Meta;
-use raftduck_sql::{Resolution, StatementInfo};
+use raftduck_sql::{PromqlCall, Resolution, StatementInfo};
 
-use super::checked;
+use super::{Parsed, checked};
 use crate::StatementError;
+
+impl Parsed {
+    pub(crate) fn promql_calls(&self) -> &[PromqlCall] {
+        &self.resolution.promql_calls
+    }
+}
 
 /// Also adds their parameters to those of the statement.
 pub(super) fn check_calls(

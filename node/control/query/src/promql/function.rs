@@ -61,13 +61,18 @@ impl<'a> Execution<'a> {
         let asked = self.asked.for_part(&call.arguments);
         let answer = Execution { asked: &asked, ..self }.select_as(view, &call.arguments, None, Names::Resolved, false);
         let (answer, mut values) = (answer.await.map_err(without_offset)?, Vec::new());
+        let unusable =
+            || StatementError::of_class("22023", "an argument of promql() is NULL, infinite or no single value");
+        let mut rows = 0;
         let add = |batch: RecordBatch| {
+            rows += batch.num_rows();
+            if rows > 1 {
+                return Err(unusable());
+            }
             values.extend(texts(&batch).concat());
             Ok(())
         };
         for_each_batch(&asked, answer.pieces, add).await?;
-        let unusable =
-            || StatementError::of_class("22023", "an argument of promql() is NULL, infinite or no single value");
         parse_arguments(values, asked.clock.micros).ok_or_else(unusable)
     }
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::fmt::temporal::Pieces;
 use raftduck_control::caller::Reservation;
 use raftduck_control::promql::{Matcher, Times, parse_duration, parse_selector};
 use raftduck_control::{Code, Problem};
@@ -125,10 +127,19 @@ fn time(name: &str, text: &str) -> Result<i64, Problem> {
         (LATEST, _) => Ok(i64::MAX),
         // The cast saturates.
         (_, Ok(seconds)) if seconds.is_finite() => Ok((seconds * 1e3).round() as i64),
-        _ => text.parse::<Timestamp>().map(Timestamp::as_millisecond).map_err(|_| {
+        _ => rfc_3339(text).ok_or_else(|| {
             invalid(name, format!("\"{text:.100}\" is neither seconds since 1970 nor like 2026-01-31T12:00:00Z"))
         }),
     }
+}
+
+/// A [`Timestamp`] cannot hold the last day of 9999, by which clients say that a period has no end.
+fn rfc_3339(text: &str) -> Option<i64> {
+    const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+    let pieces = Pieces::parse(text).ok()?;
+    let local = DateTime::from_parts(pieces.date(), pieces.time()?).duration_since(EPOCH);
+    let millis = i64::try_from(local.as_nanos().div_euclid(1_000_000)).ok()?;
+    Some(millis - i64::from(pieces.to_numeric_offset()?.seconds()) * 1_000)
 }
 
 fn evaluation_time(name: &str, text: &str) -> Result<i64, Problem> {
@@ -184,11 +195,12 @@ mod tests {
         for text in ["1435781451.781", "1.435781451781e9", "2015-07-01T22:10:51.7819%2B02:00"] {
             assert!(matches!(of(&format!("time={text}")).instant(), Ok(Times::Instant(1_435_781_451_781))), "{text}");
         }
-        for text in ["NaN", "inf", "1435781451781", "2015-07-01", "now", LATEST] {
+        for text in ["NaN", "inf", "1435781451781", "2015-07-01", "2015-07-01T20:10:51", "now", LATEST] {
             assert!(of(&format!("time={text}")).instant().is_err(), "{text}");
         }
         let all = (Some(*MILLIS.start()), Some(*MILLIS.end()));
         assert_eq!(of(&format!("start={EARLIEST}&end=1e300")).period().unwrap(), all);
+        assert_eq!(of("start=0001-01-01T00:00:00Z&end=9999-12-31T23:59:59.9999999Z").period().unwrap(), all);
     }
 
     #[test]
