@@ -39,7 +39,7 @@ impl Buckets {
 impl<E: Environment> Resolver<'_, E> {
     pub(super) fn time_bucket(&mut self, node: &mut Expr, relations: &Relations) -> Result<(), E::Error> {
         let Some(call) = node.as_call() else { return Ok(()) };
-        let (width, time, scale, origin, offset) = if call.values().any(|value| relations.is_integer(value)) {
+        let (width, time, scale, origin, offset) = if relations.has_integers(node) {
             let [width, time, offset] = arguments(node, ["bucket_width", "ts", "offset"])?;
             (width, time, Scale::Integers, None, offset)
         } else if call.arguments.len() > 3 {

@@ -171,7 +171,7 @@ struct Arguments {
 
 impl Arguments {
     fn of(call: &Expr, relations: &Relations) -> Result<Self, CheckError> {
-        let has_integers = call.operands().any(|value| relations.is_integer(value));
+        let has_integers = relations.has_integers(call);
         let [width, time, zone, start, finish] = if !has_integers && has_zone(call) {
             arguments(call, ["bucket_width", "ts", "timezone", "start", "finish"])?
         } else {
@@ -196,7 +196,9 @@ fn has_zone(call: &Expr) -> bool {
             !constant.literal.text.trim_start().starts_with(|first: char| first.is_ascii_digit())
         }
         ExprKind::Cast(cast) => is_text_type(&cast.to),
-        _ => third.is_parameter() && all.len() == 3,
+        // These may have any type, and a start rarely comes without a finish.
+        ExprKind::Parameter(_) | ExprKind::Case(_) | ExprKind::Operator(_) => all.len() == 3,
+        _ => third.calls("current_setting"),
     };
     let third = all.get(2).filter(|third| third.name.is_empty());
     is_named("timezone") || third.is_some_and(|third| all.len() == 5 || is_named("start") || is_zone(&third.expr))

@@ -66,8 +66,14 @@ impl Relations {
             && !value.has(|node| self.qualify(node, &inner))
     }
 
+    /// Whether a call makes buckets of integers. An interval rules that out, since a name may be that of a lambda's
+    /// parameter or of an outer column.
+    pub(super) fn has_integers(&self, call: &Expr) -> bool {
+        call.operands().any(|value| self.is_integer(value)) && !call.operands().any(is_temporal)
+    }
+
     /// Whether a value is known to be an integer.
-    pub(super) fn is_integer(&self, value: &Expr) -> bool {
+    fn is_integer(&self, value: &Expr) -> bool {
         match &value.kind {
             ExprKind::Constant(constant) => constant.literal.kind == LiteralKind::Integer,
             ExprKind::Cast(cast) => {
@@ -90,6 +96,19 @@ impl Relations {
 /// The names of the relations in the subqueries of a value.
 pub(super) fn relation_names(value: &Expr) -> Vec<String> {
     value.relations().map(|relation| relation.exposed_name().to_owned()).collect()
+}
+
+/// Whether a value is known to be an interval, a time or a time zone.
+fn is_temporal(value: &Expr) -> bool {
+    match &value.kind {
+        ExprKind::Cast(cast) => cast.plain_type().is_some_and(|name| name.eq_ignore_ascii_case("INTERVAL")),
+        // DuckDB's parser makes `to_days(1)` of `INTERVAL 1 DAY`.
+        ExprKind::Function(function) => function.call.lower_name().starts_with("to_"),
+        ExprKind::Constant(constant) => {
+            constant.literal.kind == LiteralKind::String && constant.literal.text.trim().parse::<i64>().is_err()
+        }
+        _ => false,
+    }
 }
 
 fn is_integer_type(kind: &ColumnType) -> bool {
