@@ -84,6 +84,10 @@ impl SampleRows {
         let lists = [times, values];
         let times = cast(lists[0].values(), &DataType::Timestamp(TimeUnit::Microsecond, None)).map_err(internal)?;
         let values = cast(lists[1].values(), &DataType::Float64).map_err(internal)?;
+        // What the cast cannot convert becomes NULL, and would count as a stale marker.
+        if values.null_count() > lists[1].values().null_count() {
+            return Err(StatementError::Final(Problem::new(Code::BadValue, "the value of a sample is not a number")));
+        }
         Ok(Self {
             lists,
             times: times.as_primitive::<TimestampMicrosecondType>().clone(),

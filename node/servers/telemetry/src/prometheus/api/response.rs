@@ -85,6 +85,10 @@ impl Write for Buffer {
 pub(super) fn refusal(problem: &Problem, _request: &HeaderMap) -> Response {
     let (status, kind) = classify(problem.code());
     let error = match &problem.body().hint {
+        // The usual hint names what only SQL has.
+        _ if problem.code() == Code::StatementTimeout => {
+            format!("{problem}; ask for less, or raise the parameter timeout as far as the quota allows")
+        }
         Some(hint) => format!("{problem}; {hint}"),
         None => problem.to_string(),
     };
