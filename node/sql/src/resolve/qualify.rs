@@ -11,7 +11,7 @@ use raftduck_model::catalog::{
 use raftduck_model::ident::quote;
 
 use super::lookup::{Lookup, view_path};
-use super::{Dialect, changes, column_name, is_named};
+use super::{Dialect, changes, column_name, is_named, timescale};
 use crate::ast::{BaseTable, Call, ColumnRef, Expr, ExprKind, LiteralKind, Location, NodeMut, Query, TableKind, Visit};
 use crate::expression::replace;
 use crate::node::constant;
@@ -93,6 +93,12 @@ fn qualify<D: Dialect>(
         Definition::Sequence(_) | Definition::Type { .. } => BTreeSet::new(),
     };
     Ok(Qualified { definition, uses })
+}
+
+/// Whether it is a function that DuckDB lacks. Views of earlier releases may mean a younger macro by its name, so any
+/// macro hides it.
+fn is_addition(name: &str) -> bool {
+    sketches::is_function(name) || timescale::GAP_FILLING.contains(&name)
 }
 
 /// What a text of a definition is.
@@ -327,8 +333,7 @@ impl<'a, D: Dialect> Qualifier<'a, D> {
         let hides =
             |object: &Object| object.definition.kind() == kind && object.name.name.eq_ignore_ascii_case(&written.name);
         let name = written.name.to_ascii_lowercase();
-        // Views of earlier releases may mean a younger macro by the name of a sketch's function, so any macro hides that.
-        let will_be_hidden = sketches::is_function(&name) && self.changing.contains(&name);
+        let will_be_hidden = is_addition(&name) && self.changing.contains(&name);
         let may_be_hidden = kind != ObjectKind::Type
             && written.schema.is_none()
             && self.is_built_in(kind, &name)
@@ -337,8 +342,7 @@ impl<'a, D: Dialect> Qualifier<'a, D> {
     }
 
     fn is_built_in(&self, kind: ObjectKind, name: &str) -> bool {
-        self.lookup.built_in.has(kind, name)
-            || kind == ObjectKind::Macro && sketches::is_function(&name.to_ascii_lowercase())
+        self.lookup.built_in.has(kind, name) || kind == ObjectKind::Macro && is_addition(&name.to_ascii_lowercase())
     }
 
     /// The schema to write for a name that means an object of the schema `meant`. None if it can mean no other.

@@ -19,6 +19,7 @@ mod relations;
 use relations::Relations;
 
 const GAPFILL: &str = "time_bucket_gapfill";
+pub(super) const GAP_FILLING: [&str; 3] = [GAPFILL, "locf", "interpolate"];
 
 /// The functions of TimescaleDB that have a meaning here, or advice.
 #[derive(Clone, Copy, PartialEq, Eq)]
