@@ -180,10 +180,16 @@ async fn a_query_ends_when_it_is_cancelled_dropped_or_late() -> Result<()> {
 async fn samples_that_exceed_a_quota_are_read_in_slices() -> Result<()> {
     let (cluster, admin) = start(1).await?;
     let token = user(&admin, "ann").await?;
-    let fill = r#"INSERT INTO metric_samples SELECT 'x', '{"n":"' || n || '"}', TIMESTAMP '2026-01-01' - to_seconds(age), 1
-                  FROM range(1000) numbers(n), range(3000) ages(age)"#;
-    for sql in [SAMPLES, fill, "GRANT SELECT ON metric_samples TO ann", "ALTER ROLE ann SET max_memory = '64MiB'"] {
+    for sql in [SAMPLES, "GRANT SELECT ON metric_samples TO ann", "ALTER ROLE ann SET max_memory = '64MiB'"] {
         rows(&admin, sql).await?;
+    }
+    // On a busy machine, one statement for all rows would time out.
+    for first in [0, 1000, 2000] {
+        let fill = format!(
+            r#"INSERT INTO metric_samples SELECT 'x', '{{"n":"' || n || '"}}', TIMESTAMP '2026-01-01' - to_seconds(age), 1
+               FROM range(1000) numbers(n), range({first}, {first} + 1000) ages(age)"#
+        );
+        rows(&admin, &fill).await?;
     }
     assert_eq!(value(&cluster, &token, "sum(sum_over_time(x[1h]))").await?, "3000000");
     let parameters =
