@@ -1,6 +1,8 @@
 //! Splits the query of a materialized view into partial results and their merge, as for the stores of a cluster.
 
+mod instants;
 mod joins;
+mod projections;
 
 use std::collections::BTreeMap;
 
@@ -10,6 +12,7 @@ use raftduck_model::table::{Column, Table};
 use raftduck_model::{ColumnType, TableId};
 
 use self::joins::JoinedTables;
+use self::projections::Projections;
 use super::group::{SplitQuery, split_groups};
 use super::grouping::generated_name;
 use super::local::{LocalQuery, groups};
@@ -19,11 +22,10 @@ use super::source::is_deterministic;
 use super::table_refs::TableRefs;
 use crate::ast::{Expr, Select, Star, TableRef, Visit};
 use crate::check::StatementInfo;
+use crate::materialized::POSITION;
 use crate::node::{reference, rename_table, select, statement, subquery, table};
 use crate::sketches::replace_approximations;
 use crate::tree::Tree;
-
-mod instants;
 
 /// Functions that may use the session's time zone although no argument has one.
 const ZONED_FUNCTIONS: [&str; 6] =
@@ -76,6 +78,9 @@ pub fn split_incremental(
     context: &ViewContext<'_>,
 ) -> Result<IncrementalQuery, String> {
     let (key, names) = (context.key, context.names);
+    let projections = Projections::replace(&mut tree, facts, catalog, context);
+    let (facts, catalog) = (&projections.facts, &projections.catalog);
+    let context = &ViewContext { key, names, tables: &projections.tables, large_table: context.large_table };
     replace_approximations(&mut tree, catalog);
     let table_refs = TableRefs::assign_names(&mut tree, catalog).ok_or(NOT_SIMPLE)?;
     let calls = OpaqueCalls::hide(&mut tree);
@@ -101,17 +106,22 @@ pub fn split_incremental(
     restored.ok_or("a lambda's parameter has the name of a column")?;
     let tables = Vec::from_iter(members.iter().map(|member| member.table));
     let is_zoned = is_zoned(&partial, &tables);
-    for text in probes.iter_mut().flatten().chain([&mut partial]) {
+    let name_inputs = |text: &mut Tree, hidden: &[&str]| {
         text.visit_relations(|relation| {
             if let Some(place) = tables.iter().position(|table| relation.is_table(&table.name)) {
-                rename_table(relation, &input_name(key, place));
+                let input = input_name(key, place);
+                rename_table(relation, &input);
+                projections.restore(relation, tables[place], &input, if place == 0 { hidden } else { &[] });
             }
         });
-    }
+    };
+    name_inputs(&mut partial, &[]);
+    probes.iter_mut().flatten().for_each(|probe| name_inputs(probe, &POSITION));
     let mut inputs = Vec::new();
     for member in members {
         let (name, _) = context.tables.get(&member.table.id).ok_or(NOT_SIMPLE)?;
-        let columns = member.columns.into_iter().map(|Column { name, kind, .. }| (name, kind));
+        let columns = projections.origins(member.table.id).map_or(member.columns, <[Column]>::to_vec);
+        let columns = columns.into_iter().map(|Column { name, kind, .. }| (name, kind));
         inputs.push((name.clone(), Vec::from_iter(columns)));
     }
     let mut inputs = inputs.into_iter();

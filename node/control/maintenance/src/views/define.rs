@@ -126,6 +126,9 @@ impl Definer<'_> {
         if meta.materialized_views().any(|other| parsed.reads(other.object.id)) {
             return Ok(Err("it reads an incremental view, over which a plain VIEW is current and fast".to_owned()));
         }
+        if meta.views().any(|(other, _)| parsed.relations().contains(&other.name.to_string())) {
+            return Ok(Err("it reads a view, not only tables".to_owned()));
+        }
         if parsed.is_guarded() {
             return Ok(Err("its owner may read only a part of a table".to_owned()));
         }
@@ -139,9 +142,6 @@ impl Definer<'_> {
         let Some(read) = read.filter(|read| !read.is_empty()) else {
             return Ok(Err("it does not read only the current rows of tables".to_owned()));
         };
-        if read.iter().any(|table| table.schema.is_storage()) {
-            return Ok(Err("it reads a materialized view".to_owned()));
-        }
         let tables = names_and_rows(work, &read).await;
         let (sql, facts, catalog, input) =
             (query.sql.clone(), query.facts.clone(), query.catalog.clone(), key.to_owned());

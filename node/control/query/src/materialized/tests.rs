@@ -21,7 +21,7 @@ const KEY: &str = "v0123abc";
 const TABLES: [(&str, &[&str], u64); 3] = [("f", &["k", "v"], 40), ("a", &["k", "j", "x"], 8), ("b", &["j", "y"], 8)];
 
 /// Each `?` is a join. `f` is the large table.
-const JOINS: [(&str, &str); 7] = [
+const JOINS: [(&str, &str); 8] = [
     ("f ? a USING (k) ? b USING (j)", "true"),
     ("f ? a ON f.k = a.k AND x > 1 ? b ON b.j = coalesce(a.j, 1)", "true"),
     ("b ? a USING (j) ? f ON f.k = a.k", "true"),
@@ -29,6 +29,11 @@ const JOINS: [(&str, &str); 7] = [
     ("f, a ? b USING (j)", "f.k = a.k"),
     ("a, f, b", "f.k = a.k AND b.j <= a.j"),
     ("f ? a USING (k) ? b USING (j) ? f AS g ON g.k = y", "true"),
+    (
+        "(SELECT v AS k, w AS v FROM (SELECT k AS w, v FROM f) AS f) AS f \
+         ? (SELECT * RENAME (x AS j, j AS x) FROM a) AS a USING (k) ? b USING (j)",
+        "true",
+    ),
 ];
 const FILTERS: [&str; 4] = ["true", "y IS NULL", "f.v + x > 3", "list_sum(list_transform([x], lambda e: e + y)) > 2"];
 const OUTPUTS: [(&str, &str); 4] = [
