@@ -118,7 +118,7 @@ class Rollups(Timeline):
         groups, query = values_by_kind(tables), "SELECT kind, high, seen FROM sketched"
         rows = self.do(query, session)
         self.verify(sorted(kind for kind, *_ in rows) == sorted(groups), query, groups, rows)
-        for kind, high, seen in [] if session == GUEST and self.committed.protected else rows:
+        for kind, high, seen in rows:
             is_counted = math.isclose(seen, len(set(groups[kind])), rel_tol=0.05, abs_tol=1)
             self.verify(is_counted and is_near_quantile(high, groups[kind], 0.75), query, groups, rows)
         query = "SELECT approx_percentile(0.5, rollup(sketch)) FROM sketched"
