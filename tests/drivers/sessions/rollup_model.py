@@ -114,7 +114,6 @@ class Rollups(Timeline):
             self.expect("SELECT * FROM everything", everything(tables), session)
 
     def expect_sketches(self, tables: Tables, session: str) -> None:
-        """Under a policy, the view's own query runs, with DuckDB's estimates for `high` and `seen`."""
         groups, query = values_by_kind(tables), "SELECT kind, high, seen FROM sketched"
         rows = self.do(query, session)
         self.verify(sorted(kind for kind, *_ in rows) == sorted(groups), query, groups, rows)
