@@ -1,9 +1,8 @@
 //! The result of a query.
 
-use crate::labels::Labels;
+use std::ops::Range;
 
-/// A time and a value.
-pub(crate) type Point = (i64, f64);
+use crate::series::Series;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
@@ -16,22 +15,19 @@ pub struct Answer {
 pub enum Value {
     Scalar(i64, f64),
     String(i64, String),
-    /// Each series has one point.
+    /// Each series has one point or one histogram.
     Vector(Vec<Series>),
     /// Sorted by labels.
     Matrix(Vec<Series>),
 }
 
-#[derive(Clone, Debug, PartialEq)]
-pub struct Series {
-    pub labels: Labels,
-    /// Sorted by time.
-    pub points: Vec<(i64, f64)>,
-}
-
 /// A value as Prometheus' HTTP API writes it.
 pub fn format_float(value: f64) -> String {
-    if value.is_finite() && value != 0.0 && !(1e-6..1e21).contains(&value.abs()) {
+    format_with_exponent_outside(1e-6..1e21, value)
+}
+
+pub(crate) fn format_with_exponent_outside(plain: Range<f64>, value: f64) -> String {
+    if value.is_finite() && value != 0.0 && !plain.contains(&value.abs()) {
         let text = format!("{value:e}");
         if let Some((digits, exponent)) = text.split_once('e') {
             let (sign, exponent) = exponent.strip_prefix('-').map_or(('+', exponent), |exponent| ('-', exponent));

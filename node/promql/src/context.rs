@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use crate::answer::format_float;
 use crate::error::{Error, Result};
+use crate::labels::Labels;
 use crate::matrix::Matrix;
 use crate::memory::Reservation;
+use crate::series::Series;
 
 /// As many warnings, and as many infos, as Prometheus returns.
 const MAX_ANNOTATIONS: usize = 10;
@@ -47,8 +49,11 @@ impl Cancellation {
     }
 
     pub(crate) fn check(&mut self) -> Result<()> {
+        if (self.is_cancelled)() {
+            return Err(Error::Cancelled);
+        }
         self.work = 0;
-        if (self.is_cancelled)() { Err(Error::Cancelled) } else { Ok(()) }
+        Ok(())
     }
 
     /// Counts work on so many points, and checks if enough was done.
@@ -77,6 +82,18 @@ impl Annotations {
     pub(crate) fn check_quantile(&mut self, quantile: f64) {
         if !(0.0..=1.0).contains(&quantile) {
             self.warn(&format!("quantile value should be between 0 and 1, got {}", format_float(quantile)));
+        }
+    }
+
+    pub(crate) fn warn_of_mixed_schemas(&mut self, labels: &Labels) {
+        let problem = "vector contains a mix of histograms with exponential and custom buckets schemas";
+        self.warn(&format!("{problem} for metric name {:?}", labels.name()));
+    }
+
+    /// For the input of an aggregation that takes only floats.
+    pub(crate) fn check_floats(&mut self, series: &Series, aggregation: &str) {
+        if !series.histograms.is_empty() {
+            self.inform(&format!("ignored histogram in {aggregation} aggregation"));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash};
 
-use crate::answer::Point;
+use crate::series::Point;
 use crate::error::Result;
 use crate::grid::Grid;
 use crate::memory::Reservation;

@@ -7,6 +7,7 @@ use crate::grid::Times;
 use crate::labels::Labels;
 use crate::plan::{Options, Plan, Shape};
 use crate::selector::Selector;
+use crate::series::Sample;
 
 /// Create it, [`add`](Self::add) the series of its [`selectors`](Self::selectors), and [`finish`](Self::finish) it.
 pub struct Evaluation {
@@ -39,18 +40,19 @@ impl Evaluation {
         &self.plan.selectors
     }
 
-    /// Takes all samples of one series for the selector at `index`. `None` is a stale marker.
+    /// Takes all samples of one series for the selector at `index`. `None` is a stale marker. The values are
+    /// `f64`, or [`Sample`]s if some are histograms, which must be [validated](crate::Histogram::validated).
     ///
     /// Series and samples may come in any order. Of samples with equal times, the first counts. A series that the
     /// matchers reject and samples outside the range are ignored, so the caller may select too much.
-    pub fn add(&mut self, index: usize, labels: Labels, samples: &mut Vec<(i64, Option<f64>)>) -> Result<()> {
+    pub fn add<T: Clone + Into<Sample>>(&mut self, index: usize, labels: Labels, samples: &mut Vec<(i64, Option<T>)>) -> Result<()> {
         if self.failure.is_none() {
             self.failure = self.try_add(index, &labels, samples).err();
         }
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    fn try_add(&mut self, index: usize, labels: &Labels, samples: &mut Vec<(i64, Option<f64>)>) -> Result<()> {
+    fn try_add<T: Clone + Into<Sample>>(&mut self, index: usize, labels: &Labels, samples: &mut Vec<(i64, Option<T>)>) -> Result<()> {
         self.context.cancellation.check()?;
         let (Some(selector), Some(readers)) = (self.plan.selectors.get(index), self.plan.readers.get(index)) else {
             return Err(Error::Execution(format!("the query has no selector {index}")));

@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use hashbrown::HashTable;
 
-use crate::answer::{Point, Series};
+use crate::series::{Point, Series};
 use crate::context::Cancellation;
 use crate::error::Result;
 use crate::grid::Grid;
@@ -59,6 +59,10 @@ impl<T: Default> Groups<T> {
         Self { entries: Vec::new(), indexes: HashTable::new(), hasher: RandomState::new(), memory: memory.another() }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     pub(crate) fn get(&self, key: &Labels) -> Option<&T> {
         self.find(self.hasher.hash_one(key), key).map(|index| &self.entries[index].1)
     }
@@ -106,19 +110,23 @@ impl<T: Default> Steps<T> {
         self.cells.get(grid.index(time).checked_sub(self.first)?)
     }
 
+    pub(crate) fn get_mut(&mut self, grid: Grid, time: i64) -> Option<&mut T> {
+        self.cells.get_mut(grid.index(time).checked_sub(self.first)?)
+    }
+
     /// Calls `update` with each point and the cell of its step.
-    pub(crate) fn update(
+    pub(crate) fn update<V: Clone>(
         &mut self,
         grid: Grid,
-        points: &[Point],
+        points: &[(i64, V)],
         memory: &mut Reservation,
-        mut update: impl FnMut(&mut T, Point),
+        mut update: impl FnMut(&mut T, (i64, V)),
     ) -> Result<()> {
         let (Some(first), Some(last)) = (points.first(), points.last()) else { return Ok(()) };
         self.cover(grid.index(first.0), grid.index(last.0) + 1, grid.len, memory)?;
         for run in points.chunk_by(|a, b| b.0 - a.0 == grid.step) {
             let cells = &mut self.cells[grid.index(run[0].0) - self.first..];
-            cells.iter_mut().zip(run).for_each(|(cell, &point)| update(cell, point));
+            cells.iter_mut().zip(run).for_each(|(cell, point)| update(cell, point.clone()));
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
-//! Quantiles and fractions of classic histograms, which have a series for each cumulative bucket.
+//! Quantiles and fractions of histograms. A classic one has a series for each cumulative bucket.
 
-use crate::answer::Series;
+use crate::series::{Point, Series};
 use crate::context::Context;
 use crate::error::{Result, excerpt};
 use crate::groups::{Groups, reduce_steps};
@@ -30,11 +30,17 @@ struct Bucket {
 impl Statistic {
     pub(crate) fn apply(&self, input: &Matrix, context: &mut Context) -> Result<Matrix> {
         let (mut output, mut buckets) = (Matrix::new(&context.memory), Vec::<Bucket>::new());
+        let mut native = Groups::<Vec<Point>>::new(&context.memory);
+        for series in input.iter().filter(|series| !series.histograms.is_empty()) {
+            let (points, memory) = native.entry(&series.labels)?;
+            memory.grow(series.histograms.len() * size_of::<Point>())?;
+            *points = self.of_native(series, context)?;
+        }
         for (labels, mut members) in histograms(input, context)?.into_sorted() {
             members.sort_by(|a, b| ascending(a.0, b.0));
             let (bounds, members): (Vec<_>, Vec<_>) = members.into_iter().unzip();
             let mut was_repaired = false;
-            let points = reduce_steps(&members, &mut context.cancellation, |time, present| {
+            let mut points = reduce_steps(&members, &mut context.cancellation, |time, present| {
                 buckets.clear();
                 for &(index, count) in present {
                     match buckets.last_mut() {
@@ -64,16 +70,55 @@ impl Statistic {
                     .annotations
                     .inform(&format!("{info} (a bucket has less than a lower one){}", for_metric(&labels)));
             }
-            output.push(Series { labels, points })?;
+            if native.get(&labels).is_some() && drop_common_times(&mut points, native.entry(&labels)?.0) {
+                let problem = "vector contains a mix of classic and native histograms";
+                context.annotations.warn(&format!("{problem}{}", for_metric(&labels)));
+            }
+            output.push(Series::new(labels, points))?;
         }
-        Ok(output)
+        if native.is_empty() {
+            return Ok(output);
+        }
+        native.into_entries().try_for_each(|(labels, points)| output.push(Series::new(labels, points)))?;
+        Ok(output.merged()?.sorted())
+    }
+
+    fn of_native(&self, series: &Series, context: &mut Context) -> Result<Vec<Point>> {
+        let mut points = Vec::with_capacity(series.histograms.len());
+        for (time, histogram) in &series.histograms {
+            context.cancellation.count(histogram.work())?;
+            let at = |scalar: &Scalar| scalar.at(*time, &context.outputs);
+            let (value, function, effect) = match self {
+                Self::Quantile(quantile) => {
+                    let value = histogram.quantile(at(quantile));
+                    (value, "quantile", if value.is_nan() { "result is NaN" } else { "result is skewed higher" })
+                }
+                Self::Fraction(lower, upper) => {
+                    (histogram.fraction(at(lower), at(upper)), "fraction", "which are excluded from all fractions")
+                }
+            };
+            if histogram.has_nan() {
+                let metric = for_metric(&series.labels);
+                context.annotations.inform(&format!("input to histogram_{function} has NaN observations, {effect}{metric}"));
+            }
+            points.push((*time, value));
+        }
+        Ok(points)
     }
 }
 
-/// The buckets of each histogram, with their bounds.
+/// Says whether there were any.
+fn drop_common_times(a: &mut Vec<Point>, b: &mut Vec<Point>) -> bool {
+    let has = |points: &[Point], time| points.binary_search_by_key(&time, |point| point.0).is_ok();
+    let common = Vec::from_iter(a.extract_if(.., |point| has(b, point.0)));
+    b.retain(|point| !has(&common, point.0));
+    !common.is_empty()
+}
+
+/// The buckets of each classic histogram, with their bounds.
 fn histograms<'a>(input: &'a Matrix, context: &mut Context) -> Result<Groups<Vec<(f64, &'a Series)>>> {
     let mut histograms = Groups::<Vec<_>>::new(&context.memory);
-    for series in input.iter() {
+    for series in input.iter().filter(|series| !series.points.is_empty()) {
         let text = series.labels.get(BOUND).unwrap_or_default();
         match text.parse::<f64>() {
             Ok(bound) if !bound.is_nan() => {

@@ -32,6 +32,11 @@ impl Labels {
         })
     }
 
+    /// That of the metric, or nothing.
+    pub(crate) fn name(&self) -> &str {
+        self.get(METRIC_NAME).unwrap_or_default()
+    }
+
     pub(crate) fn filtered(&self, is_kept: impl Fn(&str) -> bool) -> Self {
         Self::from_sorted(&Vec::from_iter(self.iter().filter(|(name, _)| is_kept(name))))
     }

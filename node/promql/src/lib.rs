@@ -1,4 +1,4 @@
-//! Evaluates PromQL on float samples, with the results of Prometheus 3. No I/O: an [`Evaluation`] says which series it
+//! Evaluates PromQL with the results of Prometheus 3. No I/O: an [`Evaluation`] says which series it
 //! needs, and its caller adds them one by one. Times are milliseconds since 1970.
 //!
 //! `syntax` parses a text, and `plan` lowers it into pipelines. A `pipeline` passes one series at a time through its
@@ -19,6 +19,7 @@ mod matching;
 mod math;
 mod matrix;
 mod memory;
+mod native;
 mod operator;
 mod pattern;
 mod pipeline;
@@ -28,16 +29,19 @@ mod re2;
 mod relabel;
 mod scalar;
 mod selector;
+mod series;
 mod syntax;
 mod top;
 mod window;
 
-pub use answer::{Answer, Series, Value, format_float};
+pub use answer::{Answer, Value, format_float};
 pub use error::Error;
 pub use evaluation::Evaluation;
 pub use grid::Times;
 pub use labels::{Labels, METRIC_NAME};
 pub use matcher::{MatchOp, Matcher};
+pub use native::{Bucket, Histogram};
+pub use series::{Sample, Series};
 pub use plan::Options;
 pub use selector::Selector;
 pub use syntax::{parse_duration, parse_selector};

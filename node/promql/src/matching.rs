@@ -1,7 +1,7 @@
 //! Operators between two vectors, which pair series by their labels at each step.
 
-use crate::answer::{Point, Series};
-use crate::context::Context;
+use crate::series::{Point, Sample, Series};
+use crate::context::{Annotations, Context};
 use crate::distinct::Distinct;
 use crate::error::{Error, Result};
 use crate::grid::Grid;
@@ -40,8 +40,9 @@ pub(crate) enum Cardinality {
 
 /// The side of a join that has at most one series for each key and step.
 struct OneSide {
-    labels: Vec<Labels>,
-    /// An index into `labels`, and the value.
+    /// Without their floats.
+    series: Vec<Series>,
+    /// An index into `series`, and the value on its timeline.
     points: Groups<Steps<Option<(u32, f64)>>>,
 }
 
@@ -64,7 +65,7 @@ impl Matching {
         for series in input.iter() {
             context.cancellation.count(series.points.len())?;
             let (steps, memory) = presence.entry(&self.grouping.key(&series.labels))?;
-            steps.update(self.grid, &series.points, memory, |is_present, _| *is_present = true)?;
+            steps.update(self.grid, &series.timeline(), memory, |is_present, _| *is_present = true)?;
         }
         Ok(presence)
     }
@@ -83,6 +84,7 @@ impl Matching {
             let steps = presence.get(&self.grouping.key(&series.labels));
             let is_present = |time| steps.and_then(|steps| steps.get(self.grid, time)) == Some(&true);
             series.points.retain(|&(time, _)| is_present(time) == if_present);
+            series.histograms.retain(|point| is_present(point.0) == if_present);
             output.push(series)?;
         }
         Ok(output)
@@ -95,12 +97,13 @@ impl Matching {
             let key = self.grouping.key(&series.labels);
             let Some(steps) = one.points.get(&key) else { continue };
             let partner = |&point: &Point| Some((point, (*steps.get(self.grid, point.0)?)?));
-            let mut pairs = Vec::from_iter(series.points.iter().filter_map(partner));
+            let mut pairs = Vec::from_iter(series.timeline().iter().filter_map(partner));
             // The sort is stable, so the points of each partner stay in the order of time.
             pairs.sort_by_key(|&(_, (partner, _))| partner);
             context.cancellation.count(series.points.len())?;
             for pairs in pairs.chunk_by(|a, b| a.1.0 == b.1.0) {
-                let labels = join.labels(&series.labels, &one.labels[pairs[0].1.0 as usize]);
+                let partner = &one.series[pairs[0].1.0 as usize];
+                let labels = join.labels(&series.labels, &partner.labels);
                 let mut points = Vec::from_iter(pairs.iter().map(|&(point, _)| point));
                 let (result, advice) = match join.cardinality {
                     Cardinality::OneToOne(_) => {
@@ -112,9 +115,20 @@ impl Matching {
                     return Err(Error::Execution(format!("multiple matches for labels: {advice}")));
                 }
                 points.clear();
-                points
-                    .extend(pairs.iter().filter_map(|&((time, many), (_, one))| Some((time, join.value(many, one)?))));
-                output.push(Series { labels, points })?;
+                let mut joined = Series::new(labels, points);
+                if series.histograms.is_empty() && partner.histograms.is_empty() {
+                    let values = pairs.iter().filter_map(|&((time, many), (_, one))| Some((time, join.value(many, one)?)));
+                    joined.points.extend(values);
+                } else {
+                    context.cancellation.count(series.work() + partner.work())?;
+                    for &((time, many), (_, one)) in pairs {
+                        let (many, one) = (series.sample((time, many)), partner.sample((time, one)));
+                        if let Some(sample) = join.sample(many, one, &mut context.annotations) {
+                            joined.push(time, sample);
+                        }
+                    }
+                }
+                output.push(joined)?;
             }
         }
         Ok(output)
@@ -124,12 +138,13 @@ impl Matching {
         // As in Prometheus, duplicates are no error at steps where the other side is empty.
         let (mut needed, mut needed_memory) = (Steps::<bool>::default(), context.memory.another());
         for series in many.iter() {
-            needed.update(self.grid, &series.points, &mut needed_memory, |is_needed, _| *is_needed = true)?;
+            needed.update(self.grid, &series.timeline(), &mut needed_memory, |is_needed, _| *is_needed = true)?;
         }
-        let mut side = OneSide { labels: Vec::new(), points: Groups::new(&context.memory) };
-        for (index, Series { labels, points }) in (0..).zip(one.into_series()) {
+        let mut side = OneSide { series: Vec::new(), points: Groups::new(&context.memory) };
+        for (index, series) in (0..).zip(one.into_series()) {
+            let (labels, points) = (&series.labels, series.timeline());
             context.cancellation.count(points.len())?;
-            let (key, mut rival) = (self.grouping.key(&labels), None);
+            let (key, mut rival) = (self.grouping.key(labels), None);
             let (steps, memory) = side.points.entry(&key)?;
             steps.update(self.grid, &points, memory, |cell, (time, value)| {
                 if let Some((other, _)) = cell.replace((index, value))
@@ -139,10 +154,10 @@ impl Matching {
                 }
             })?;
             if let Some(rival) = rival {
-                return Err(join.duplicate(&key, [&labels, &side.labels[rival as usize]]));
+                return Err(join.duplicate(&key, [labels, &side.series[rival as usize].labels]));
             }
-            memory.grow(2 * size_of::<Labels>() + labels.heap_bytes())?;
-            side.labels.push(labels);
+            memory.grow(2 * size_of::<Series>() + labels.heap_bytes() + series.histogram_bytes())?;
+            side.series.push(Series { points: Vec::new(), ..series });
         }
         Ok(side)
     }
@@ -157,6 +172,11 @@ impl Join {
     fn value(&self, many: f64, one: f64) -> Option<f64> {
         let (left, right) = if self.is_swapped() { (one, many) } else { (many, one) };
         self.operator.apply(left, right, left)
+    }
+
+    fn sample(&self, many: Sample, one: Sample, annotations: &mut Annotations) -> Option<Sample> {
+        let (left, right) = if self.is_swapped() { (one, many) } else { (many, one) };
+        self.operator.apply_to_samples(left, right, annotations)
     }
 
     fn labels(&self, many: &Labels, one: &Labels) -> Labels {

@@ -12,14 +12,19 @@ pub(crate) struct Sum {
 impl Sum {
     pub(crate) fn add(&mut self, value: f64) {
         let total = self.total + value;
-        let (large, small) = if self.total.abs() >= value.abs() { (self.total, value) } else { (value, self.total) };
-        self.lost = if total.is_infinite() { 0.0 } else { self.lost + ((large - total) + small) };
+        self.lost = if total.is_infinite() { 0.0 } else { self.lost + rounding_error(self.total, value) };
         self.total = total;
     }
 
     pub(crate) fn value(self) -> f64 {
         self.total + self.lost
     }
+}
+
+/// What `a + b` loses.
+pub(crate) fn rounding_error(a: f64, b: f64) -> f64 {
+    let (total, (large, small)) = (a + b, if a.abs() >= b.abs() { (a, b) } else { (b, a) });
+    if total.is_infinite() { 0.0 } else { (large - total) + small }
 }
 
 /// A sum and a count. If the sum would overflow, it goes on as a running mean, which is less exact.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::ops::Deref;
 
-use crate::answer::Series;
+use crate::series::Series;
 use crate::error::{Error, Result};
 use crate::math::ascending;
 use crate::memory::Reservation;
@@ -20,9 +20,10 @@ impl Matrix {
     }
 
     pub(crate) fn push(&mut self, mut series: Series) -> Result<()> {
-        if !series.points.is_empty() {
+        if !series.is_empty() {
             self.memory.grow(bytes(&series))?;
             series.points.shrink_to_fit();
+            series.histograms.shrink_to_fit();
             self.series.push(series);
         }
         Ok(())
@@ -39,9 +40,10 @@ impl Matrix {
         self
     }
 
-    /// Sorts by the first point, with NaN last.
+    /// Sorts by the first point, with NaN last, and drops histograms.
     pub(crate) fn sorted_by_value(mut self, is_descending: bool) -> Self {
         let sign = if is_descending { -1.0 } else { 1.0 };
+        self.series.retain(|series| !series.points.is_empty());
         self.series.sort_by(|a, b| ascending(sign * a.points[0].1, sign * b.points[0].1));
         self
     }
@@ -57,18 +59,21 @@ impl Matrix {
         }
         repeated.sort_unstable();
         for equal in repeated.chunk_by(|a, b| a.0 == b.0) {
-            let mut points = std::mem::take(&mut self.series[equal[0].0].points);
-            for &(_, index) in equal {
-                points.extend(std::mem::take(&mut self.series[index].points));
+            let (earlier, later) = self.series.split_at_mut(equal[0].0 + 1);
+            let first = &mut earlier[equal[0].0];
+            for &(first_index, index) in equal {
+                let part = &mut later[index - first_index - 1];
+                first.points.extend(std::mem::take(&mut part.points));
+                first.histograms.extend(std::mem::take(&mut part.histograms));
             }
-            points.sort_by_key(|&(time, _)| time);
-            if !points.is_sorted_by(|a, b| a.0 < b.0) {
+            first.points.sort_by_key(|point| point.0);
+            first.histograms.sort_by_key(|point| point.0);
+            if !first.timeline().is_sorted_by(|a, b| a.0 < b.0) {
                 return Err(Error::same_labels());
             }
-            points.shrink_to_fit();
-            self.series[equal[0].0].points = points;
+            first.points.shrink_to_fit();
         }
-        self.series.retain(|series| !series.points.is_empty());
+        self.series.retain(|series| !series.is_empty());
         Ok(self)
     }
 }
@@ -83,5 +88,5 @@ impl Deref for Matrix {
 
 /// Twice its size, for the spare capacity of the list that it is in.
 fn bytes(series: &Series) -> usize {
-    2 * size_of::<Series>() + series.labels.heap_bytes() + size_of_val(series.points.as_slice())
+    2 * size_of::<Series>() + series.labels.heap_bytes() + size_of_val(series.points.as_slice()) + series.histogram_bytes()
 }

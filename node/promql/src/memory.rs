@@ -38,6 +38,11 @@ impl Reservation {
         )))
     }
 
+    /// Fails unless so many more bytes would fit.
+    pub(crate) fn check_room(&self, bytes: usize) -> Result<()> {
+        if bytes == 0 { Ok(()) } else { self.another().grow(bytes) }
+    }
+
     pub(crate) fn shrink(&mut self, bytes: usize) {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;

@@ -1,45 +1,84 @@
 //! Arithmetic and comparisons on two values.
 
+use crate::context::Annotations;
+use crate::native::Histogram;
+use crate::series::Sample;
+
 #[derive(Clone, Copy)]
-pub(crate) enum Operator {
-    Arithmetic(fn(f64, f64) -> f64),
-    /// A comparison that keeps or drops a value.
-    Filter(fn(&f64, &f64) -> bool),
-    /// A comparison with `bool`, which gives 0 or 1.
-    Test(fn(&f64, &f64) -> bool),
+pub(crate) struct Operator {
+    definition: &'static (&'static str, Floats),
+    /// Whether a comparison gives 0 or 1, instead of keeping or dropping a value.
+    is_bool: bool,
 }
 
+enum Floats {
+    Arithmetic(fn(f64, f64) -> f64),
+    Comparison(fn(&f64, &f64) -> bool),
+}
+
+static DEFINITIONS: [(&str, Floats); 13] = [
+    ("*", Floats::Arithmetic(|a, b| a * b)),
+    ("+", Floats::Arithmetic(|a, b| a + b)),
+    ("-", Floats::Arithmetic(|a, b| a - b)),
+    ("/", Floats::Arithmetic(|a, b| a / b)),
+    ("%", Floats::Arithmetic(|a, b| a % b)),
+    ("^", Floats::Arithmetic(f64::powf)),
+    ("atan2", Floats::Arithmetic(f64::atan2)),
+    ("==", Floats::Comparison(f64::eq)),
+    ("!=", Floats::Comparison(f64::ne)),
+    ("<", Floats::Comparison(f64::lt)),
+    ("<=", Floats::Comparison(f64::le)),
+    (">", Floats::Comparison(f64::gt)),
+    (">=", Floats::Comparison(f64::ge)),
+];
+
 impl Operator {
+    pub(crate) const TIMES: Self = Self { definition: &DEFINITIONS[0], is_bool: false };
+
     pub(crate) fn new(symbol: &str, is_bool: bool) -> Option<Self> {
-        let comparison = if is_bool { Self::Test } else { Self::Filter };
-        Some(match symbol {
-            "+" => Self::Arithmetic(|a, b| a + b),
-            "-" => Self::Arithmetic(|a, b| a - b),
-            "*" => Self::Arithmetic(|a, b| a * b),
-            "/" => Self::Arithmetic(|a, b| a / b),
-            "%" => Self::Arithmetic(|a, b| a % b),
-            "^" => Self::Arithmetic(f64::powf),
-            "atan2" => Self::Arithmetic(f64::atan2),
-            "==" => comparison(f64::eq),
-            "!=" => comparison(f64::ne),
-            "<" => comparison(f64::lt),
-            "<=" => comparison(f64::le),
-            ">" => comparison(f64::gt),
-            ">=" => comparison(f64::ge),
-            _ => return None,
-        })
+        DEFINITIONS.iter().find(|known| known.0 == symbol).map(|definition| Self { definition, is_bool })
     }
 
     /// A filter that holds gives `kept`.
     pub(crate) fn apply(self, left: f64, right: f64, kept: f64) -> Option<f64> {
-        match self {
-            Self::Arithmetic(compute) => Some(compute(left, right)),
-            Self::Filter(holds) => holds(&left, &right).then_some(kept),
-            Self::Test(holds) => Some(f64::from(holds(&left, &right))),
+        match self.definition.1 {
+            Floats::Arithmetic(compute) => Some(compute(left, right)),
+            Floats::Comparison(holds) => self.verdict(holds(&left, &right), kept),
         }
     }
 
+    /// A filter that holds gives `left`. Where the operator has no meaning, an annotation says so.
+    pub(crate) fn apply_to_samples(self, left: Sample, right: Sample, annotations: &mut Annotations) -> Option<Sample> {
+        use Sample::{Float as F, Histogram as H};
+        let symbol = self.definition.0;
+        let result = match (&left, symbol, &right) {
+            (F(a), _, F(b)) => return self.apply(*a, *b, *a).map(F),
+            (H(a), "==" | "!=", H(b)) => return self.verdict((a == b) == (symbol == "=="), left),
+            (H(histogram), "*", F(factor)) | (F(factor), "*", H(histogram)) => {
+                Some(Histogram::clone(histogram).times(*factor))
+            }
+            (H(histogram), "/", F(divisor)) => Some(Histogram::clone(histogram).divided_by(*divisor)),
+            (H(a), "+", H(b)) => a.plus(b, annotations),
+            (H(a), "-", H(b)) => a.minus(b, annotations).map(|difference| Histogram { is_gauge: true, ..difference }),
+            _ => {
+                let [left, right] = [left, right].map(|it| if matches!(it, F(_)) { "float" } else { "histogram" });
+                annotations.inform(&format!(
+                    "incompatible sample types encountered for binary operator {symbol:?}: {left} {symbol} {right}"
+                ));
+                return None;
+            }
+        };
+        if result.is_none() {
+            annotations.warn(&format!("incompatible bucket layout encountered for binary operator {symbol}"));
+        }
+        result.map(Sample::from)
+    }
+
     pub(crate) fn keeps_name(self) -> bool {
-        matches!(self, Self::Filter(_))
+        matches!(self.definition.1, Floats::Comparison(_)) && !self.is_bool
+    }
+
+    fn verdict<T: From<f64>>(self, holds: bool, kept: T) -> Option<T> {
+        if self.is_bool { Some(f64::from(holds).into()) } else { holds.then_some(kept) }
     }
 }

@@ -1,7 +1,7 @@
 //! A source of series, the stages that each passes through by itself, and a sink.
 
 use crate::aggregate::{self, Sink};
-use crate::answer::Series;
+use crate::series::{Sample, Series};
 use crate::context::Context;
 use crate::distinct::Distinct;
 use crate::error::{Error, Result};
@@ -76,10 +76,9 @@ pub(crate) enum Stage {
 
 impl Pipeline {
     /// The samples are sorted by time.
-    pub(crate) fn add(&mut self, labels: &Labels, samples: &[(i64, Option<f64>)], context: &mut Context) -> Result<()> {
+    pub(crate) fn add<T: Clone + Into<Sample>>(&mut self, labels: &Labels, samples: &[(i64, Option<T>)], context: &mut Context) -> Result<()> {
         let Source::Selector(reader) = &self.source else { return Ok(()) };
-        let series = Series { labels: labels.clone(), points: reader.read(samples) };
-        push(series, &mut self.stages, &mut *self.sink, context)
+        push(reader.read(labels, samples), &mut self.stages, &mut *self.sink, context)
     }
 
     pub(crate) fn finish(self, context: &mut Context) -> Result<Matrix> {
@@ -94,8 +93,10 @@ impl Pipeline {
 
 fn push(mut series: Series, stages: &mut [Stage], sink: &mut dyn Sink, context: &mut Context) -> Result<()> {
     let mut stages = stages.iter_mut();
-    while !series.points.is_empty() {
-        context.cancellation.count(series.points.len())?;
+    while !series.is_empty() {
+        context.cancellation.count(series.work())?;
+        // The steps limit the size of a series of floats, but not that of histograms.
+        context.memory.check_room(series.histogram_bytes())?;
         match stages.next() {
             Some(stage) => stage.apply(&mut series, context)?,
             None => return sink.push(series, context),
@@ -107,7 +108,7 @@ fn push(mut series: Series, stages: &mut [Stage], sink: &mut dyn Sink, context: 
 impl Stage {
     fn apply(&mut self, series: &mut Series, context: &mut Context) -> Result<()> {
         match self {
-            Self::Pointwise(function) => function.apply(&mut series.points, context)?,
+            Self::Pointwise(function) => function.apply(series, context)?,
             Self::Counter(function) => {
                 if series.labels.get("__temporality__") == Some("delta") {
                     let problem = format!("{function}() needs counters, but a series has deltas: use sum_over_time()");
@@ -115,11 +116,11 @@ impl Stage {
                 }
             }
             Self::Window(window, function) => window.apply(function, series, context)?,
-            Self::Extend(window) => series.points = window.extend(&series.points),
+            Self::Extend(window) => window.extend(series)?,
             Self::Relabel(relabel) => relabel.apply(&mut series.labels)?,
             Self::DropName => series.labels = series.labels.without_metadata(),
             Self::Distinct(distinct) => {
-                distinct.insert(&series.labels, &series.points)?.then_some(()).ok_or_else(Error::same_labels)?;
+                distinct.insert(&series.labels, &series.timeline())?.then_some(()).ok_or_else(Error::same_labels)?;
             }
         }
         Ok(())
@@ -138,7 +139,7 @@ impl Source {
                     context.cancellation.count(1)?;
                     points.push((time, scalar.at(time, &context.outputs)));
                 }
-                output.push(Series { labels: Labels::default(), points })?;
+                output.push(Series::new(Labels::default(), points))?;
             }
             Self::Absent { input, labels, grid } => {
                 output.push(aggregate::absent(&context.take(input), labels, grid))?

@@ -8,7 +8,7 @@ use promql_parser::parser::value::ValueType;
 use promql_parser::parser::{Expr, SubqueryExpr, VectorSelector};
 
 use self::flow::{Flow, Pipelines};
-use crate::aggregate;
+use crate::aggregate::{self, Histograms};
 use crate::context::{Annotations, Context};
 use crate::error::{Error, Result};
 use crate::grid::{Grid, MAX_DURATION, Times};
@@ -138,7 +138,7 @@ impl<'a> Planner<'a> {
         Ok(match unwrapped(expression) {
             Expr::NumberLiteral(literal) => Scalar::Constant(self.terms.number(literal.val)?),
             Expr::Unary(unary) => Scalar::binary(
-                Operator::Arithmetic(|a, b| a * b),
+                Operator::TIMES,
                 Scalar::Constant(-1.0),
                 self.scalar(&unary.expr, grid)?,
             ),
@@ -158,13 +158,13 @@ impl<'a> Planner<'a> {
 
     fn only(&mut self, expression: &Expr, grid: Grid) -> Result<usize> {
         let flow = self.vector(expression, grid)?;
-        Ok(self.pipelines.close(flow, aggregate::only(grid, &self.pipelines.memory)))
+        Ok(self.pipelines.close(flow, aggregate::only(grid, Histograms::Skip, &self.pipelines.memory)))
     }
 
     fn vector(&mut self, expression: &Expr, grid: Grid) -> Result<Flow> {
         match unwrapped(expression) {
             Expr::VectorSelector(selector) => self.instant(selector, grid, false),
-            Expr::Unary(unary) => self.map(&unary.expr, Pointwise::Function(|value| -value), grid),
+            Expr::Unary(unary) => self.map(&unary.expr, Pointwise::NEGATION, grid),
             Expr::Binary(binary) => self.binary(binary, grid),
             Expr::Aggregate(aggregate) => self.aggregate(aggregate, grid),
             Expr::Call(call) => self.call(call, grid),

@@ -6,7 +6,8 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-use crate::answer::Point;
+use crate::native::Histogram;
+use crate::series::{Point, Sample, Series};
 use crate::context::Context;
 use crate::error::Result;
 use crate::matrix::Matrix;
@@ -19,7 +20,7 @@ const SECONDS_OF_400_YEARS: i64 = 146_097 * 86_400;
 pub(crate) enum Pointwise {
     Function(fn(f64) -> f64),
     /// A function of native histograms, which ignores floats.
-    Nothing,
+    OfHistogram(fn(&Histogram) -> f64),
     Timestamp,
     Round(Scalar),
     Clamp(Scalar, Scalar),
@@ -28,6 +29,8 @@ pub(crate) enum Pointwise {
 }
 
 impl Pointwise {
+    pub(crate) const NEGATION: Self = Self::ScalarLeft(Operator::TIMES, Scalar::Constant(-1.0));
+
     /// The function of this name whose only argument is a vector.
     pub(crate) fn named(name: &str) -> Option<Self> {
         Some(Self::Function(match name {
@@ -62,15 +65,17 @@ impl Pointwise {
             "minute" => |value| calendar(value, |time, _| time.minute().into()),
             "month" => |value| calendar(value, |time, _| time.month().into()),
             "year" => |value| calendar(value, |time, years| i64::from(time.year()) + years),
-            "histogram_avg" | "histogram_count" | "histogram_stddev" | "histogram_stdvar" | "histogram_sum" => {
-                return Some(Self::Nothing);
-            }
+            "histogram_avg" => return Some(Self::OfHistogram(|histogram| histogram.sum / histogram.count)),
+            "histogram_count" => return Some(Self::OfHistogram(|histogram| histogram.count)),
+            "histogram_stddev" => return Some(Self::OfHistogram(|histogram| histogram.variance().sqrt())),
+            "histogram_stdvar" => return Some(Self::OfHistogram(Histogram::variance)),
+            "histogram_sum" => return Some(Self::OfHistogram(|histogram| histogram.sum)),
             _ => return None,
         }))
     }
 
-    pub(crate) fn apply(&self, points: &mut Vec<Point>, context: &mut Context) -> Result<()> {
-        let mut kept = 0;
+    pub(crate) fn apply(&self, series: &mut Series, context: &mut Context) -> Result<()> {
+        let (points, mut kept) = (&mut series.points, 0);
         for index in 0..points.len() {
             // Counted here, because a scalar may have thousands of terms.
             context.cancellation.count(0)?;
@@ -80,13 +85,34 @@ impl Pointwise {
             }
         }
         points.truncate(kept);
+        for (time, histogram) in std::mem::take(&mut series.histograms) {
+            context.cancellation.count(histogram.work())?;
+            let scalar = |scalar: &Scalar| Sample::Float(scalar.at(time, &context.outputs));
+            let result = match self {
+                Self::OfHistogram(function) => Some(function(&histogram).into()),
+                Self::Timestamp => self.value((time, f64::NAN), &[]).map(Sample::Float),
+                Self::ScalarLeft(operator, left) => {
+                    operator.apply_to_samples(scalar(left), Sample::Histogram(histogram), &mut context.annotations)
+                }
+                Self::ScalarRight(operator, right) => {
+                    operator.apply_to_samples(Sample::Histogram(histogram), scalar(right), &mut context.annotations)
+                }
+                Self::Function(_) | Self::Round(_) | Self::Clamp(..) => None,
+            };
+            if let Some(result) = result {
+                series.push(time, result);
+            }
+        }
+        if series.points.len() > kept {
+            series.points.sort_by_key(|point| point.0);
+        }
         Ok(())
     }
 
     fn value(&self, (time, value): Point, outputs: &[Matrix]) -> Option<f64> {
         match self {
             Self::Function(function) => Some(function(value)),
-            Self::Nothing => None,
+            Self::OfHistogram(_) => None,
             Self::Timestamp => Some(time as f64 / 1000.0),
             Self::Round(nearest) => {
                 // Dividing by the inverse gives 0.3 where multiplying by 0.1 gives 0.30000000000000004.
@@ -108,7 +134,7 @@ impl Pointwise {
 
     pub(crate) fn reads_series(&self) -> bool {
         match self {
-            Self::Function(_) | Self::Nothing | Self::Timestamp => false,
+            Self::Function(_) | Self::OfHistogram(_) | Self::Timestamp => false,
             Self::Round(scalar) | Self::ScalarLeft(_, scalar) | Self::ScalarRight(_, scalar) => scalar.reads_series(),
             Self::Clamp(min, max) => min.reads_series() || max.reads_series(),
         }

@@ -1,6 +1,6 @@
 //! Which samples a query reads, and how an instant selector picks one for each step.
 
-use crate::answer::Point;
+use crate::series::{Sample, Series};
 use crate::grid::{Grid, Shift};
 use crate::labels::Labels;
 use crate::matcher::Matcher;
@@ -37,26 +37,32 @@ pub(crate) struct Latest {
 
 impl Reader {
     /// The samples are sorted by time.
-    pub(crate) fn read(&self, samples: &[(i64, Option<f64>)]) -> Vec<Point> {
-        let samples = &samples[..samples.partition_point(|&(time, _)| time <= self.selector.end)];
-        let samples = &samples[samples.partition_point(|&(time, _)| time < self.selector.start)..];
+    pub(crate) fn read<T: Clone + Into<Sample>>(&self, labels: &Labels, samples: &[(i64, Option<T>)]) -> Series {
+        let mut series = Series::new(labels.clone(), Vec::new());
+        let samples = &samples[..samples.partition_point(|sample| sample.0 <= self.selector.end)];
+        let samples = &samples[samples.partition_point(|sample| sample.0 < self.selector.start)..];
         let Some(latest) = &self.latest else {
-            let mut points = Vec::with_capacity(samples.len());
-            points.extend(samples.iter().filter_map(|&(time, value)| Some((time, value?))));
-            return points;
+            series.points.reserve_exact(samples.len());
+            for (time, value) in samples {
+                if let Some(value) = value {
+                    series.push(*time, value.clone().into());
+                }
+            }
+            return series;
         };
-        let (Some(first), Some(last)) = (samples.first(), samples.last()) else { return Vec::new() };
+        let (Some(first), Some(last)) = (samples.first(), samples.last()) else { return series };
         let grid = latest.shift.steps_within(latest.grid, first.0, last.0 + latest.lookback);
-        let (mut points, mut seen) = (Vec::with_capacity(grid.len), 0);
+        let mut seen = 0;
+        series.points.reserve_exact(grid.len);
         for step in grid.times() {
             let now = latest.shift.apply(step);
-            seen += samples[seen..].iter().take_while(|&&(time, _)| time <= now).count();
-            if let Some(&(time, Some(value))) = samples[..seen].last()
+            seen += samples[seen..].iter().take_while(|sample| sample.0 <= now).count();
+            if let Some(&(time, Some(ref value))) = samples[..seen].last()
                 && time > now - latest.lookback
             {
-                points.push((step, if latest.is_timestamp { time as f64 / 1000.0 } else { value }));
+                series.push(step, if latest.is_timestamp { Sample::Float(time as f64 / 1000.0) } else { value.clone().into() });
             }
         }
-        points
+        series
     }
 }

@@ -5,7 +5,8 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use crate::aggregate::Sink;
-use crate::answer::{Point, Series, format_float};
+use crate::answer::format_float;
+use crate::series::{Point, Series};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::grid::Grid;
@@ -52,6 +53,7 @@ impl Top {
 
 impl Sink for Top {
     fn push(&mut self, series: Series, context: &mut Context) -> Result<()> {
+        context.annotations.check_floats(&series, if self.sign < 0.0 { "topk" } else { "bottomk" });
         let (steps, memory) = self.groups.entry(&self.grouping.key(&series.labels))?;
         let labels = Arc::new(series.labels);
         let bytes = |labels: &Labels| size_of::<(Labels, usize, usize)>() + labels.heap_bytes();
@@ -92,7 +94,7 @@ impl Sink for Top {
             }
         }
         let mut output = Matrix::new(&context.memory);
-        winners.into_entries().try_for_each(|(labels, points)| output.push(Series { labels, points }))?;
+        winners.into_entries().try_for_each(|(labels, points)| output.push(Series::new(labels, points)))?;
         Ok(output)
     }
 }

@@ -5,7 +5,7 @@ use promql_parser::parser::{Call, Expr, MatrixSelector};
 
 use super::flow::Flow;
 use super::{Planner, experimental, unwrapped};
-use crate::aggregate;
+use crate::aggregate::{self, Histograms};
 use crate::error::{Error, Result};
 use crate::grid::Grid;
 use crate::histogram::Statistic;
@@ -68,7 +68,6 @@ impl Planner<'_> {
         let (function, index) = match name {
             "quantile_over_time" => (Function::Quantile(self.parameter(call, 0, grid)?), 1),
             "predict_linear" => (Function::Predict(self.parameter(call, 1, grid)?), 0),
-            "absent_over_time" => (Function::Reduce(|_| Some(1.0)), 0),
             _ => (Function::named(name).ok_or_else(|| experimental(name))?, 0),
         };
         let (mut flow, window) = self.range(argument(call, index)?, grid)?;
@@ -100,7 +99,9 @@ impl Planner<'_> {
     fn sort(&mut self, call: &Call, grid: Grid) -> Result<Flow> {
         if grid.len > 1 {
             self.annotations.warn("sort is ineffective for range queries since results are always ordered by labels");
-            return self.vector(argument(call, 0)?, grid);
+            let mut flow = self.vector(argument(call, 0)?, grid)?;
+            flow.stages.push(Stage::Pointwise(Pointwise::Function(|value| value)));
+            return Ok(flow);
         }
         let input = self.collect(argument(call, 0)?, grid)?;
         Ok(Flow::new(Source::Sort { input, is_descending: call.func.name == "sort_desc" }))
@@ -109,7 +110,7 @@ impl Planner<'_> {
     fn absent(&mut self, call: &Call, grid: Grid) -> Result<Flow> {
         let argument = argument(call, 0)?;
         let flow = if call.func.name == "absent" { self.vector(argument, grid) } else { self.over_time(call, grid) }?;
-        let input = self.pipelines.close(flow, aggregate::only(grid, &self.pipelines.memory));
+        let input = self.pipelines.close(flow, aggregate::only(grid, Histograms::Count, &self.pipelines.memory));
         self.absent_labels(argument).map(|labels| Flow::new(Source::Absent { input, labels, grid }))
     }
 

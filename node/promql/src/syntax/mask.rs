@@ -120,7 +120,7 @@ impl Masker<'_> {
             let other = if is_among(&CLAUSES) { Token::Clause } else { Token::Operand };
             (if is_among(&OPERATOR_WORDS) { Token::Operator } else { other }, word.into())
         } else if let Some(trim) = self.cursor.eat_any(&["</", ">/"]) {
-            return Err(self.cursor.error(&format!("{trim} trims native histograms, which are not supported")));
+            return Err(self.cursor.error(&format!("the operator {trim}, which trims native histograms, is not supported")));
         } else if let Some(operator) = self.cursor.eat_any(&OPERATORS) {
             (if matches!(operator, "+" | "-") { Token::Sign } else { Token::Operator }, operator.into())
         } else {

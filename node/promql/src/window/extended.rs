@@ -1,6 +1,6 @@
 //! `anchored` and `smoothed`, which give a range a point on each of its edges.
 
-use crate::answer::Point;
+use crate::series::Point;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Extension {

@@ -1,13 +1,13 @@
 //! The functions of a range.
 
-use crate::answer::Point;
+use crate::series::Point;
 use crate::math::{Mean, Sum, Variance};
 use crate::scalar::Scalar;
 
 pub(crate) enum Function {
     Change(Change),
     /// Gets at least one point.
-    Reduce(fn(&[Point]) -> Option<f64>),
+    Reduce(fn(&[Point]) -> Option<f64>, OfHistograms),
     Quantile(Scalar),
     /// `predict_linear`, with the seconds ahead.
     Predict(Scalar),
@@ -15,10 +15,41 @@ pub(crate) enum Function {
     Interpolate,
 }
 
+/// What a reduction gives for a range with histograms.
+#[derive(Clone, Copy)]
+pub(crate) enum OfHistograms {
+    /// That of the floats alone.
+    Ignore,
+    Present,
+    Count,
+    First,
+    Last,
+    Changes,
+    Resets,
+    LastChange { is_rate: bool },
+    Total { is_mean: bool },
+}
+
+impl OfHistograms {
+    fn named(name: &str) -> Self {
+        match name {
+            "absent_over_time" | "present_over_time" => Self::Present,
+            "count_over_time" => Self::Count,
+            "first_over_time" => Self::First,
+            "last_over_time" => Self::Last,
+            "changes" => Self::Changes,
+            "resets" => Self::Resets,
+            "idelta" | "irate" => Self::LastChange { is_rate: name == "irate" },
+            "avg_over_time" | "sum_over_time" => Self::Total { is_mean: name == "avg_over_time" },
+            _ => Self::Ignore,
+        }
+    }
+}
+
 impl Function {
     /// The function of this name whose only argument is a range.
     pub(crate) fn named(name: &str) -> Option<Self> {
-        Some(Self::Reduce(match name {
+        let reduce: fn(&[Point]) -> Option<f64> = match name {
             "rate" => return Some(Self::Change(Change { is_counter: true, is_per_second: true })),
             "increase" => return Some(Self::Change(Change { is_counter: true, is_per_second: false })),
             "delta" => return Some(Self::Change(Change { is_counter: false, is_per_second: false })),
@@ -36,18 +67,23 @@ impl Function {
             "last_over_time" => |points| points.last().map(|point| point.1),
             "max_over_time" => |points| points.iter().map(|point| point.1).reduce(f64::max),
             "min_over_time" => |points| points.iter().map(|point| point.1).reduce(f64::min),
-            "present_over_time" => |_| Some(1.0),
+            "absent_over_time" | "present_over_time" => |_| Some(1.0),
             "stddev_over_time" => |points| Some(accumulate(points, Variance::add).value().sqrt()),
             "stdvar_over_time" => |points| Some(accumulate(points, Variance::add).value()),
             "sum_over_time" => |points| Some(accumulate(points, Sum::add).value()),
             _ => return None,
-        }))
+        };
+        Some(Self::Reduce(reduce, OfHistograms::named(name)))
+    }
+
+    pub(super) fn ignores_histograms(&self) -> bool {
+        matches!(self, Self::Reduce(_, OfHistograms::Ignore) | Self::Quantile(_) | Self::Predict(_))
     }
 
     pub(crate) fn parameter(&self) -> Option<&Scalar> {
         match self {
             Self::Quantile(scalar) | Self::Predict(scalar) => Some(scalar),
-            Self::Change(_) | Self::Reduce(_) | Self::Interpolate => None,
+            Self::Change(_) | Self::Reduce(..) | Self::Interpolate => None,
         }
     }
 }
@@ -56,7 +92,7 @@ impl Function {
 pub(crate) struct Change {
     /// Whether a fall means that the value began again at zero.
     pub(super) is_counter: bool,
-    is_per_second: bool,
+    pub(super) is_per_second: bool,
 }
 
 impl Change {
@@ -70,17 +106,22 @@ impl Change {
     ) -> Option<f64> {
         let [first, .., last] = points else { return None };
         let change = resets.fold(last.1 - first.1, |change, lost| change + lost);
-        let covered = seconds(last.0 - first.0);
-        let interval = covered / (points.len() - 1) as f64;
+        Some(change * self.factor(*first, last.0, points.len(), change, start, end))
+    }
+
+    /// What extrapolates the change over so many points, from `first` to the time `last`.
+    pub(super) fn factor(&self, first: Point, last: i64, points: usize, change: f64, start: i64, end: i64) -> f64 {
+        let covered = seconds(last - first.0);
+        let interval = covered / (points - 1) as f64;
         // Where a sample is missing, the series is taken to begin or end half an interval from its outermost point.
         let margin = |gap: f64| if gap >= interval * 1.1 { interval / 2.0 } else { gap };
-        let (mut before, after) = (margin(seconds(first.0 - start)), margin(seconds(end - last.0)));
+        let (mut before, after) = (margin(seconds(first.0 - start)), margin(seconds(end - last)));
         if self.is_counter && change > 0.0 && first.1 >= 0.0 {
             // A counter was never below zero.
             before = before.min(covered * (first.1 / change));
         }
         let factor = (covered + before + after) / covered;
-        Some(change * if self.is_per_second { factor / seconds(end - start) } else { factor })
+        if self.is_per_second { factor / seconds(end - start) } else { factor }
     }
 
     /// The change from the first point to the last.
@@ -118,6 +159,6 @@ fn count_pairs(points: &[Point], counts: impl Fn(f64, f64) -> bool) -> Option<f6
     Some(points.windows(2).filter(|pair| counts(pair[0].1, pair[1].1)).count() as f64)
 }
 
-fn seconds(milliseconds: i64) -> f64 {
+pub(super) fn seconds(milliseconds: i64) -> f64 {
     milliseconds as f64 / 1000.0
 }

@@ -6,9 +6,9 @@ mod promqltest;
 mod semantics;
 mod syntax;
 
-use raftduck_promql::{Answer, Error, Evaluation, Labels, Options, Times, Value, format_float};
+use raftduck_promql::{Answer, Error, Evaluation, Labels, Options, Sample, Times, Value, format_float};
 
-type Samples = Vec<(i64, Option<f64>)>;
+type Samples = Vec<(i64, Option<Sample>)>;
 
 /// Offers every series to every selector.
 fn evaluate(query: &str, times: Times, series: &[(Labels, Samples)]) -> Result<Answer, Error> {
@@ -24,7 +24,7 @@ fn evaluate(query: &str, times: Times, series: &[(Labels, Samples)]) -> Result<A
 /// A series with a sample each minute from the first one on, in promqltest's notation.
 fn series(line: &str) -> (Labels, Samples) {
     let line = promqltest::script::Line::parse(line);
-    (line.labels.clone(), line.floats(0, 60_000))
+    (line.labels.clone(), line.samples(0, 60_000))
 }
 
 /// The answer or the error as one line.
@@ -34,7 +34,8 @@ fn shown(query: &str, times: Times, series: &[(Labels, Samples)]) -> String {
         Ok(Value::String(_, text)) => text,
         Ok(Value::Vector(series) | Value::Matrix(series)) => {
             let lines = series.iter().map(|series| {
-                let values = Vec::from_iter(series.points.iter().map(|point| format_float(point.1)));
+                let floats = series.points.iter().map(|point| format_float(point.1));
+                let values = Vec::from_iter(floats.chain(series.histograms.iter().map(|point| point.1.to_string())));
                 format!("{} {}", series.labels, values.join(" "))
             });
             Vec::from_iter(lines).join("; ")

@@ -1,14 +1,15 @@
 //! Runs Prometheus' own tests of PromQL. `cargo xtask promql` downloads them.
 
+mod histograms;
 pub(crate) mod script;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use raftduck_promql::{Error, Evaluation, Labels, METRIC_NAME, Options, Series, Times, Value};
+use raftduck_promql::{Error, Evaluation, Labels, Options, Series, Times, Value};
 use regex::Regex;
 
-use self::script::{Case, Command, Line, Sample, split};
+use self::script::{Case, Command, Line, split};
 use crate::{Samples, evaluate};
 
 /// The cases that fail, by file and line. promqltest turns on the feature flag `promql-delayed-name-removal`, and we
@@ -29,11 +30,11 @@ const DIFFERENCES: [&str; 8] = [
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
-    Floats,
+    Stable,
     /// It has syntax that needs a feature flag in Prometheus, and must be refused.
     Experimental,
-    /// It selects a native histogram, or has an operator that trims one.
-    NativeHistograms,
+    /// It has an operator that trims native histograms, and must be refused.
+    Trimming,
     /// It selects a series with start times, which need a feature flag too.
     StartTimes,
 }
@@ -52,9 +53,9 @@ fn prometheus_own_tests_pass() {
                 Command::Eval(case) => {
                     let kind = storage.classify(&case);
                     let result = match kind {
-                        Kind::Floats => check(&case, &storage.floats),
-                        Kind::Experimental => check_refusal(&case),
-                        Kind::NativeHistograms | Kind::StartTimes => Ok(()),
+                        Kind::Stable => check(&case, &storage.series),
+                        Kind::Experimental | Kind::Trimming => check_refusal(&case),
+                        Kind::StartTimes => Ok(()),
                     };
                     *counts.entry(kind).or_default() += 1;
                     if let Err(problem) = result {
@@ -69,15 +70,13 @@ fn prometheus_own_tests_pass() {
     println!("{counts:?}, of which {} differ", failed.len());
     assert_eq!(failed, BTreeSet::from(DIFFERENCES.map(String::from)));
     let expected =
-        [(Kind::Floats, 1173), (Kind::Experimental, 341), (Kind::NativeHistograms, 890), (Kind::StartTimes, 30)];
+        [(Kind::Stable, 1173), (Kind::Experimental, 341), (Kind::Trimming, 110), (Kind::StartTimes, 30)];
     assert_eq!(counts, BTreeMap::from(expected));
 }
 
 #[derive(Default)]
 struct Storage {
-    floats: Vec<(Labels, Samples)>,
-    /// The times of the native histograms of each series.
-    histograms: Vec<(Labels, Vec<i64>)>,
+    series: Vec<(Labels, Samples)>,
     with_start_times: Vec<Labels>,
 }
 
@@ -85,21 +84,17 @@ impl Storage {
     fn load(&mut self, step: i64, has_native_copies: bool, lines: &[Line]) {
         // Within one command, a later line for a series replaces the earlier one.
         let by_series = BTreeMap::from_iter(lines.iter().map(|line| ((&line.labels, line.is_start_times), line)));
-        for line in by_series.into_values() {
-            match self.floats.iter_mut().find(|(labels, _)| *labels == line.labels) {
-                Some((_, samples)) => samples.extend(line.floats(0, step)),
-                None => self.floats.push((line.labels.clone(), line.floats(0, step))),
-            }
-            self.with_start_times.extend(line.is_start_times.then(|| line.labels.clone()));
-            let histograms = line.timed(0, step).filter(|&(_, sample)| sample == Sample::Histogram);
-            self.histograms.push((line.labels.clone(), histograms.map(|(time, _)| time).collect()));
-            let name = line.labels.get(METRIC_NAME).and_then(|name| name.strip_suffix("_bucket"));
-            if let Some(name) = name.filter(|_| has_native_copies) {
-                let labels = line.labels.iter().filter(|label| !["le", METRIC_NAME].contains(&label.0));
-                let times = line.timed(0, step).map(|(time, _)| time).collect();
-                self.histograms.push((labels.chain([(METRIC_NAME, name)]).collect(), times));
+        let mut loaded = Vec::from_iter(by_series.values().map(|line| (line.labels.clone(), line.samples(0, step))));
+        if has_native_copies {
+            loaded.extend(histograms::from_classic(&loaded));
+        }
+        for (labels, samples) in loaded {
+            match self.series.iter_mut().find(|known| known.0 == labels) {
+                Some(known) => known.1.extend(samples),
+                None => self.series.push((labels, samples)),
             }
         }
+        self.with_start_times.extend(lines.iter().filter(|line| line.is_start_times).map(|line| line.labels.clone()));
     }
 
     fn classify(&self, case: &Case) -> Kind {
@@ -119,25 +114,15 @@ impl Storage {
             return Kind::Experimental;
         }
         if case.query.contains("</") || case.query.contains(">/") {
-            return Kind::NativeHistograms;
+            return Kind::Trimming;
         }
-        let Ok(evaluation) = Evaluation::new(&case.query, case.times, Options::default()) else { return Kind::Floats };
-        let selectors = |labels: &Labels| {
-            let selectors = evaluation.selectors().iter().filter(|selector| {
+        let Ok(evaluation) = Evaluation::new(&case.query, case.times, Options::default()) else { return Kind::Stable };
+        let is_read = |labels: &Labels| {
+            evaluation.selectors().iter().any(|selector| {
                 selector.matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default()))
-            });
-            Vec::from_iter(selectors.map(|selector| selector.start..=selector.end))
+            })
         };
-        let is_read = |(labels, times): &(Labels, Vec<i64>)| {
-            selectors(labels).iter().any(|range| times.iter().any(|time| range.contains(time)))
-        };
-        if self.histograms.iter().any(is_read) {
-            Kind::NativeHistograms
-        } else if self.with_start_times.iter().any(|labels| !selectors(labels).is_empty()) {
-            Kind::StartTimes
-        } else {
-            Kind::Floats
-        }
+        if self.with_start_times.iter().any(is_read) { Kind::StartTimes } else { Kind::Stable }
     }
 }
 
@@ -168,8 +153,9 @@ fn check(case: &Case, storage: &[(Labels, Samples)]) -> Result<(), String> {
         Times::Range { start, step, .. } => (start, step),
     };
     let mut wanted = Vec::from_iter(case.results.iter().map(|line| {
-        let points = line.floats(start, step).into_iter().map(|(time, value)| (time, value.unwrap()));
-        Series { labels: line.labels.clone(), points: points.collect() }
+        let mut series = Series::new(line.labels.clone(), Vec::new());
+        line.samples(start, step).into_iter().for_each(|(time, sample)| series.push(time, sample.unwrap()));
+        series
     }));
     let is_ordered = !expected(case, "ordered").is_empty();
     if !is_ordered {
@@ -182,7 +168,7 @@ fn check(case: &Case, storage: &[(Labels, Samples)]) -> Result<(), String> {
         }
         Value::Matrix(series) => return compare(&series, &wanted),
         Value::Scalar(time, value) => {
-            compare(&[Series { labels: Labels::default(), points: vec![(time, value)] }], &wanted)?
+            compare(&[Series::new(Labels::default(), vec![(time, value)])], &wanted)?
         }
         Value::Vector(mut series) => {
             if !is_ordered {
@@ -202,7 +188,8 @@ fn check(case: &Case, storage: &[(Labels, Samples)]) -> Result<(), String> {
         return Err("a range query gave no matrix".into());
     };
     series.iter_mut().for_each(|series| series.points.retain(|point| point.0 == start));
-    series.retain(|series| !series.points.is_empty());
+    series.iter_mut().for_each(|series| series.histograms.retain(|point| point.0 == start));
+    series.retain(|series| !series.is_empty());
     wanted.sort_by(|a, b| a.labels.cmp(&b.labels));
     compare(&series, &wanted).map_err(|problem| format!("as a range: {problem}"))
 }
@@ -226,12 +213,14 @@ fn fits(pattern: &str, text: &str) -> bool {
 }
 
 /// With promqltest's tolerance.
+fn is_close(a: f64, b: f64) -> bool {
+    a == b || (a.is_nan() && b.is_nan()) || (a - b).abs() / (a.abs() + b.abs()).min(f64::MAX) < 1e-6
+}
+
 fn compare(got: &[Series], wanted: &[Series]) -> Result<(), String> {
-    let is_close = |a: f64, b: f64| {
-        a == b || (a.is_nan() && b.is_nan()) || (a - b).abs() / (a.abs() + b.abs()).min(f64::MAX) < 1e-6
-    };
     let is_equal = |(a, b): (&Series, &Series)| {
-        (&a.labels, a.points.len()) == (&b.labels, b.points.len())
+        (&a.labels, a.points.len(), a.histograms.len()) == (&b.labels, b.points.len(), b.histograms.len())
+            && a.histograms.iter().zip(&b.histograms).all(|(a, b)| a.0 == b.0 && histograms::is_like(&a.1, &b.1))
             && a.points.iter().zip(&b.points).all(|(a, b)| a.0 == b.0 && is_close(a.1, b.1))
     };
     let are_equal = got.len() == wanted.len() && got.iter().zip(wanted).all(is_equal);

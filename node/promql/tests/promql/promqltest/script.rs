@@ -2,9 +2,10 @@
 
 use std::sync::LazyLock;
 
-use raftduck_promql::{Labels, METRIC_NAME, Times, parse_duration};
+use raftduck_promql::{Labels, METRIC_NAME, Sample, Times, parse_duration};
 use regex::{Captures, Regex};
 
+use super::histograms;
 use crate::Samples;
 
 pub(crate) enum Command {
@@ -30,17 +31,16 @@ pub(crate) struct Case {
 /// A series and a value for each step.
 pub(crate) struct Line {
     pub(crate) labels: Labels,
-    pub(crate) values: Vec<Sample>,
+    pub(crate) values: Vec<Step>,
     /// The line has the start times of a series, which are not read.
     pub(crate) is_start_times: bool,
 }
 
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Sample {
+#[derive(Clone)]
+pub(crate) enum Step {
     Missing,
     Stale,
-    Float(f64),
-    Histogram,
+    Value(Sample),
 }
 
 pub(crate) fn parse(script: &str) -> Vec<Command> {
@@ -103,9 +103,9 @@ impl Line {
         });
         static LABEL: LazyLock<Regex> =
             LazyLock::new(|| Regex::new(r#"(?:("[^"]*"|[^\s,="]+)\s*=\s*)?["']((?:[^"'\\]|\\.)*)["']"#).unwrap());
-        static HISTOGRAM: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\{\{.*?\}\}([+-]\{\{.*?\}\})?").unwrap());
+        static WORD: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(\{\{.*?\}\}|\S)+").unwrap());
         if let Ok(scalar) = line.parse() {
-            return Self { labels: Labels::default(), values: vec![Sample::Float(scalar)], is_start_times: false };
+            return Self { labels: Labels::default(), values: vec![Step::Value(Sample::Float(scalar))], is_start_times: false };
         }
         let parts = LINE.captures(line).unwrap();
         let labels = LABEL.captures_iter(parts.get(2).map_or("", |labels| labels.as_str())).map(|label| {
@@ -114,22 +114,18 @@ impl Line {
         });
         let labels = labels.chain([(METRIC_NAME, parts[1].to_owned())]).collect();
         let is_start_times = parts.get(3).is_some();
-        let values = HISTOGRAM.replace_all(if is_start_times { "" } else { &parts[4] }, "histogram");
-        let values = values.split_whitespace().take_while(|word| !word.starts_with('#')).flat_map(expand).collect();
+        let words = WORD.find_iter(if is_start_times { "" } else { &parts[4] }).map(|word| word.as_str());
+        let values = words.take_while(|word| !word.starts_with('#')).flat_map(expand).collect();
         Self { labels, values, is_start_times }
     }
 
-    pub(crate) fn timed(&self, start: i64, step: i64) -> impl Iterator<Item = (i64, Sample)> {
-        let timed = (0..).map(move |index| start + index * step).zip(self.values.iter().copied());
-        timed.filter(|&(_, sample)| sample != Sample::Missing)
-    }
-
-    pub(crate) fn floats(&self, start: i64, step: i64) -> Samples {
-        let floats = self.timed(start, step).filter_map(|(time, sample)| match sample {
-            Sample::Float(value) => Some((time, Some(value))),
-            _ => (sample == Sample::Stale).then_some((time, None)),
+    pub(crate) fn samples(&self, start: i64, step: i64) -> Samples {
+        let samples = (0..).zip(&self.values).filter_map(|(index, value)| match value {
+            Step::Missing => None,
+            Step::Stale => Some((start + index * step, None)),
+            Step::Value(sample) => Some((start + index * step, Some(sample.clone()))),
         });
-        floats.collect()
+        samples.collect()
     }
 }
 
@@ -143,18 +139,19 @@ fn unescape(text: &str) -> String {
 }
 
 /// The samples of a word such as `5`, `1+2x3` or `_x4`.
-fn expand(word: &str) -> Vec<Sample> {
-    let (value, repeats) = word.split_once('x').map_or((word, None), |(value, n)| (value, Some(n.parse().unwrap())));
+fn expand(word: &str) -> Vec<Step> {
+    let repeated = word.rsplit_once('x').and_then(|(value, repeats)| Some((value, Some(repeats.parse().ok()?))));
+    let (value, repeats) = repeated.unwrap_or((word, None));
     let count = 1 + repeats.unwrap_or(0);
     match value {
-        "_" => vec![Sample::Missing; repeats.unwrap_or(1)],
-        "stale" => vec![Sample::Stale; count],
-        "histogram" => vec![Sample::Histogram; count],
+        "_" => vec![Step::Missing; repeats.unwrap_or(1)],
+        "stale" => vec![Step::Stale; count],
+        _ if value.starts_with("{{") => histograms::sequence(value).take(count).map(|it| Step::Value(it.into())).collect(),
         _ => {
             let mut signs = value.match_indices(['+', '-']).map(|(at, _)| value.split_at(at));
             let sum = signs.find_map(|(first, step)| Some((first.parse().ok()?, step.parse::<f64>().ok()?)));
             let (first, step) = sum.unwrap_or_else(|| (value.parse::<f64>().expect(word), 0.0));
-            std::iter::successors(Some(first), |value| Some(value + step)).take(count).map(Sample::Float).collect()
+            std::iter::successors(Some(first), |value| Some(value + step)).take(count).map(|it| Step::Value(it.into())).collect()
         }
     }
 }
