@@ -4,7 +4,6 @@ mod histograms;
 
 use self::histograms::Totals;
 use crate::answer::format_decimal;
-use crate::series::Series;
 use crate::context::Context;
 use crate::error::Result;
 use crate::grid::Grid;
@@ -14,6 +13,7 @@ use crate::math::{self, Mean, Sum, Variance};
 use crate::matrix::Matrix;
 use crate::memory::Reservation;
 use crate::scalar::Scalar;
+use crate::series::Series;
 
 /// The end of a pipeline.
 pub(crate) trait Sink: Send {
@@ -115,7 +115,13 @@ impl CountValues {
         Self { grouping: grouping.including(&label), label, grid, groups: Groups::new(memory) }
     }
 
-    fn count<V: Clone>(&mut self, labels: &Labels, value: &str, equal: &[(i64, V)], context: &mut Context) -> Result<()> {
+    fn count<V: Clone>(
+        &mut self,
+        labels: &Labels,
+        value: &str,
+        equal: &[(i64, V)],
+        context: &mut Context,
+    ) -> Result<()> {
         context.cancellation.count(labels.heap_bytes() + value.len())?;
         let (steps, memory) = self.groups.entry(&self.grouping.key(&labels.with(&self.label, value)))?;
         steps.update(self.grid, equal, memory, |count, _| *count += 1)

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash};
 
-use crate::series::Point;
 use crate::error::Result;
 use crate::grid::Grid;
 use crate::memory::Reservation;
+use crate::series::Point;
 
 /// The numbers of the first and the last of consecutive steps.
 type Run = (u32, u32);

@@ -45,14 +45,24 @@ impl Evaluation {
     ///
     /// Series and samples may come in any order. Of samples with equal times, the first counts. A series that the
     /// matchers reject and samples outside the range are ignored, so the caller may select too much.
-    pub fn add<T: Clone + Into<Sample>>(&mut self, index: usize, labels: Labels, samples: &mut Vec<(i64, Option<T>)>) -> Result<()> {
+    pub fn add<T: Clone + Into<Sample>>(
+        &mut self,
+        index: usize,
+        labels: Labels,
+        samples: &mut Vec<(i64, Option<T>)>,
+    ) -> Result<()> {
         if self.failure.is_none() {
             self.failure = self.try_add(index, &labels, samples).err();
         }
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    fn try_add<T: Clone + Into<Sample>>(&mut self, index: usize, labels: &Labels, samples: &mut Vec<(i64, Option<T>)>) -> Result<()> {
+    fn try_add<T: Clone + Into<Sample>>(
+        &mut self,
+        index: usize,
+        labels: &Labels,
+        samples: &mut Vec<(i64, Option<T>)>,
+    ) -> Result<()> {
         self.context.cancellation.check()?;
         let (Some(selector), Some(readers)) = (self.plan.selectors.get(index), self.plan.readers.get(index)) else {
             return Err(Error::Execution(format!("the query has no selector {index}")));

@@ -4,12 +4,12 @@ use std::hash::{BuildHasher, RandomState};
 
 use hashbrown::HashTable;
 
-use crate::series::{Point, Series};
 use crate::context::Cancellation;
 use crate::error::Result;
 use crate::grid::Grid;
 use crate::labels::Labels;
 use crate::memory::Reservation;
+use crate::series::{Point, Series};
 
 /// Which labels series must share to be in one group.
 #[derive(Clone)]

@@ -1,6 +1,5 @@
 //! Quantiles and fractions of histograms. A classic one has a series for each cumulative bucket.
 
-use crate::series::{Point, Series};
 use crate::context::Context;
 use crate::error::{Result, excerpt};
 use crate::groups::{Groups, reduce_steps};
@@ -8,6 +7,7 @@ use crate::labels::{Labels, METRIC_NAME};
 use crate::math::{ascending, invalid_quantile};
 use crate::matrix::Matrix;
 use crate::scalar::Scalar;
+use crate::series::{Point, Series};
 
 /// The label with the upper bound of a bucket.
 const BOUND: &str = "le";
@@ -99,7 +99,9 @@ impl Statistic {
             };
             if histogram.has_nan() {
                 let metric = for_metric(&series.labels);
-                context.annotations.inform(&format!("input to histogram_{function} has NaN observations, {effect}{metric}"));
+                context
+                    .annotations
+                    .inform(&format!("input to histogram_{function} has NaN observations, {effect}{metric}"));
             }
             points.push((*time, value));
         }

@@ -41,7 +41,7 @@ pub use grid::Times;
 pub use labels::{Labels, METRIC_NAME};
 pub use matcher::{MatchOp, Matcher};
 pub use native::{Bucket, Histogram};
-pub use series::{Sample, Series};
 pub use plan::Options;
 pub use selector::Selector;
+pub use series::{Sample, Series};
 pub use syntax::{parse_duration, parse_selector};

@@ -1,6 +1,5 @@
 //! Operators between two vectors, which pair series by their labels at each step.
 
-use crate::series::{Point, Sample, Series};
 use crate::context::{Annotations, Context};
 use crate::distinct::Distinct;
 use crate::error::{Error, Result};
@@ -9,6 +8,7 @@ use crate::groups::{Grouping, Groups, Steps};
 use crate::labels::Labels;
 use crate::matrix::Matrix;
 use crate::operator::Operator;
+use crate::series::{Point, Sample, Series};
 
 pub(crate) struct Matching {
     /// Series match if they have the same key.
@@ -116,8 +116,9 @@ impl Matching {
                 }
                 points.clear();
                 let mut joined = Series::new(labels, points);
-                if series.histograms.is_empty() && partner.histograms.is_empty() {
-                    let values = pairs.iter().filter_map(|&((time, many), (_, one))| Some((time, join.value(many, one)?)));
+                if join.operator.takes_floats() && series.histograms.is_empty() && partner.histograms.is_empty() {
+                    let values =
+                        pairs.iter().filter_map(|&((time, many), (_, one))| Some((time, join.value(many, one)?)));
                     joined.points.extend(values);
                 } else {
                     context.cancellation.count(series.work() + partner.work())?;

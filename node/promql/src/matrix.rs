@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::ops::Deref;
 
-use crate::series::Series;
 use crate::error::{Error, Result};
 use crate::math::ascending;
 use crate::memory::Reservation;
+use crate::series::Series;
 
 /// None of its series is empty. Their order is that of an instant query's answer.
 pub(crate) struct Matrix {
@@ -88,5 +88,8 @@ impl Deref for Matrix {
 
 /// Twice its size, for the spare capacity of the list that it is in.
 fn bytes(series: &Series) -> usize {
-    2 * size_of::<Series>() + series.labels.heap_bytes() + size_of_val(series.points.as_slice()) + series.histogram_bytes()
+    2 * size_of::<Series>()
+        + series.labels.heap_bytes()
+        + size_of_val(series.points.as_slice())
+        + series.histogram_bytes()
 }

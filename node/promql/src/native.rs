@@ -3,6 +3,7 @@
 mod arithmetic;
 mod statistics;
 mod total;
+mod trim;
 
 use std::fmt;
 

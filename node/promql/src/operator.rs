@@ -14,9 +14,11 @@ pub(crate) struct Operator {
 enum Floats {
     Arithmetic(fn(f64, f64) -> f64),
     Comparison(fn(&f64, &f64) -> bool),
+    /// It only trims histograms.
+    Undefined,
 }
 
-static DEFINITIONS: [(&str, Floats); 13] = [
+static DEFINITIONS: [(&str, Floats); 15] = [
     ("*", Floats::Arithmetic(|a, b| a * b)),
     ("+", Floats::Arithmetic(|a, b| a + b)),
     ("-", Floats::Arithmetic(|a, b| a - b)),
@@ -30,6 +32,8 @@ static DEFINITIONS: [(&str, Floats); 13] = [
     ("<=", Floats::Comparison(f64::le)),
     (">", Floats::Comparison(f64::gt)),
     (">=", Floats::Comparison(f64::ge)),
+    ("</", Floats::Undefined),
+    (">/", Floats::Undefined),
 ];
 
 impl Operator {
@@ -44,6 +48,7 @@ impl Operator {
         match self.definition.1 {
             Floats::Arithmetic(compute) => Some(compute(left, right)),
             Floats::Comparison(holds) => self.verdict(holds(&left, &right), kept),
+            Floats::Undefined => None,
         }
     }
 
@@ -52,19 +57,18 @@ impl Operator {
         use Sample::{Float as F, Histogram as H};
         let symbol = self.definition.0;
         let result = match (&left, symbol, &right) {
-            (F(a), _, F(b)) => return self.apply(*a, *b, *a).map(F),
+            (F(a), _, F(b)) if self.takes_floats() => return self.apply(*a, *b, *a).map(F),
             (H(a), "==" | "!=", H(b)) => return self.verdict((a == b) == (symbol == "=="), left),
             (H(histogram), "*", F(factor)) | (F(factor), "*", H(histogram)) => {
                 Some(Histogram::clone(histogram).times(*factor))
             }
             (H(histogram), "/", F(divisor)) => Some(Histogram::clone(histogram).divided_by(*divisor)),
+            (H(histogram), "</" | ">/", F(limit)) => Some(histogram.trimmed(*limit, symbol == "</")),
             (H(a), "+", H(b)) => a.plus(b, annotations),
             (H(a), "-", H(b)) => a.minus(b, annotations).map(|difference| Histogram { is_gauge: true, ..difference }),
             _ => {
-                let [left, right] = [left, right].map(|it| if matches!(it, F(_)) { "float" } else { "histogram" });
-                annotations.inform(&format!(
-                    "incompatible sample types encountered for binary operator {symbol:?}: {left} {symbol} {right}"
-                ));
+                let types = [left, right].map(|it| if matches!(it, F(_)) { "float" } else { "histogram" });
+                self.report_types(types, annotations);
                 return None;
             }
         };
@@ -74,8 +78,17 @@ impl Operator {
         result.map(Sample::from)
     }
 
+    pub(crate) fn report_types(self, [left, right]: [&str; 2], annotations: &mut Annotations) {
+        let (symbol, problem) = (self.definition.0, "incompatible sample types encountered for binary operator");
+        annotations.inform(&format!("{problem} {symbol:?}: {left} {symbol} {right}"));
+    }
+
     pub(crate) fn keeps_name(self) -> bool {
-        matches!(self.definition.1, Floats::Comparison(_)) && !self.is_bool
+        !matches!(self.definition.1, Floats::Arithmetic(_)) && !self.is_bool
+    }
+
+    pub(crate) fn takes_floats(self) -> bool {
+        !matches!(self.definition.1, Floats::Undefined)
     }
 
     fn verdict<T: From<f64>>(self, holds: bool, kept: T) -> Option<T> {

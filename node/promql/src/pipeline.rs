@@ -1,7 +1,6 @@
 //! A source of series, the stages that each passes through by itself, and a sink.
 
 use crate::aggregate::{self, Sink};
-use crate::series::{Sample, Series};
 use crate::context::Context;
 use crate::distinct::Distinct;
 use crate::error::{Error, Result};
@@ -15,6 +14,7 @@ use crate::pointwise::Pointwise;
 use crate::relabel::Relabel;
 use crate::scalar::Scalar;
 use crate::selector::Reader;
+use crate::series::{Sample, Series};
 use crate::window::{Function, Window};
 
 pub(crate) struct Pipeline {
@@ -76,7 +76,12 @@ pub(crate) enum Stage {
 
 impl Pipeline {
     /// The samples are sorted by time.
-    pub(crate) fn add<T: Clone + Into<Sample>>(&mut self, labels: &Labels, samples: &[(i64, Option<T>)], context: &mut Context) -> Result<()> {
+    pub(crate) fn add<T: Clone + Into<Sample>>(
+        &mut self,
+        labels: &Labels,
+        samples: &[(i64, Option<T>)],
+        context: &mut Context,
+    ) -> Result<()> {
         let Source::Selector(reader) = &self.source else { return Ok(()) };
         push(reader.read(labels, samples), &mut self.stages, &mut *self.sink, context)
     }

@@ -137,11 +137,9 @@ impl<'a> Planner<'a> {
     fn scalar(&mut self, expression: &Expr, grid: Grid) -> Result<Scalar> {
         Ok(match unwrapped(expression) {
             Expr::NumberLiteral(literal) => Scalar::Constant(self.terms.number(literal.val)?),
-            Expr::Unary(unary) => Scalar::binary(
-                Operator::TIMES,
-                Scalar::Constant(-1.0),
-                self.scalar(&unary.expr, grid)?,
-            ),
+            Expr::Unary(unary) => {
+                Scalar::binary(Operator::TIMES, Scalar::Constant(-1.0), self.scalar(&unary.expr, grid)?)
+            }
             Expr::Binary(binary) => {
                 let operator = operators::operator(binary)?;
                 Scalar::binary(operator, self.scalar(&binary.lhs, grid)?, self.scalar(&binary.rhs, grid)?)

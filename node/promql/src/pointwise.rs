@@ -6,13 +6,13 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::Offset;
 
-use crate::native::Histogram;
-use crate::series::{Point, Sample, Series};
 use crate::context::Context;
 use crate::error::Result;
 use crate::matrix::Matrix;
+use crate::native::Histogram;
 use crate::operator::Operator;
 use crate::scalar::Scalar;
+use crate::series::{Point, Sample, Series};
 
 /// The calendar repeats after 400 years.
 const SECONDS_OF_400_YEARS: i64 = 146_097 * 86_400;
@@ -75,6 +75,12 @@ impl Pointwise {
     }
 
     pub(crate) fn apply(&self, series: &mut Series, context: &mut Context) -> Result<()> {
+        if let Self::ScalarLeft(operator, _) | Self::ScalarRight(operator, _) = self
+            && !operator.takes_floats()
+            && !series.points.is_empty()
+        {
+            operator.report_types(["float"; 2], &mut context.annotations);
+        }
         let (points, mut kept) = (&mut series.points, 0);
         for index in 0..points.len() {
             // Counted here, because a scalar may have thousands of terms.

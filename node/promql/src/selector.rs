@@ -1,9 +1,9 @@
 //! Which samples a query reads, and how an instant selector picks one for each step.
 
-use crate::series::{Sample, Series};
 use crate::grid::{Grid, Shift};
 use crate::labels::Labels;
 use crate::matcher::Matcher;
+use crate::series::{Sample, Series};
 
 /// The samples from `start` to `end`, both included, of the series that pass all matchers.
 #[derive(Clone, Debug)]
@@ -60,7 +60,10 @@ impl Reader {
             if let Some(&(time, Some(ref value))) = samples[..seen].last()
                 && time > now - latest.lookback
             {
-                series.push(step, if latest.is_timestamp { Sample::Float(time as f64 / 1000.0) } else { value.clone().into() });
+                series.push(
+                    step,
+                    if latest.is_timestamp { Sample::Float(time as f64 / 1000.0) } else { value.clone().into() },
+                );
             }
         }
         series

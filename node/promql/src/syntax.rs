@@ -12,6 +12,7 @@ mod terms;
 use promql_parser::parser::{self, Expr};
 
 pub use self::duration::parse_duration;
+pub(crate) use self::mask::TRIM_MARK;
 pub(crate) use self::terms::Terms;
 use crate::error::{Error, Result};
 use crate::grid::Times;

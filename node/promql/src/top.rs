@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use crate::aggregate::Sink;
 use crate::answer::format_float;
-use crate::series::{Point, Series};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::grid::Grid;
@@ -16,6 +15,7 @@ use crate::math::ascending;
 use crate::matrix::Matrix;
 use crate::memory::Reservation;
 use crate::scalar::Scalar;
+use crate::series::{Point, Series};
 
 pub(crate) struct Top {
     count: Scalar,

@@ -8,12 +8,12 @@ use std::ops::Range;
 
 pub(crate) use self::extended::Extension;
 pub(crate) use self::functions::{Change, Function};
-use crate::series::{HistogramPoint, Point, Sample, Series};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::grid::{Grid, Shift};
 use crate::labels::{Labels, METRIC_NAME};
 use crate::math;
+use crate::series::{HistogramPoint, Point, Sample, Series};
 
 /// Which points each step sees: those of a range without its left edge.
 #[derive(Clone, Copy)]
@@ -134,7 +134,14 @@ impl<'a> Slide<'a> {
         advance(&mut self.seen_histograms, self.histograms, after, until);
     }
 
-    fn evaluate_with_histograms(&mut self, window: &Window, function: &Function, step: i64, labels: &Labels, context: &mut Context) -> Result<Option<Sample>> {
+    fn evaluate_with_histograms(
+        &mut self,
+        window: &Window,
+        function: &Function,
+        step: i64,
+        labels: &Labels,
+        context: &mut Context,
+    ) -> Result<Option<Sample>> {
         let value = if function.ignores_histograms() {
             if !self.seen.is_empty() {
                 let info = "ignored histograms in a range containing both floats and histograms";
@@ -142,7 +149,8 @@ impl<'a> Slide<'a> {
             }
             self.evaluate(window, function, step, context).map(Sample::Float)
         } else {
-            let (floats, histograms) = (&self.points[self.seen.clone()], &self.histograms[self.seen_histograms.clone()]);
+            let (floats, histograms) =
+                (&self.points[self.seen.clone()], &self.histograms[self.seen_histograms.clone()]);
             let resets = self.histogram_resets.get(self.seen_histograms.clone()).unwrap_or_default();
             let end = window.shift.apply(step);
             histograms::Range { labels, floats, histograms, resets, end, context }.evaluate(window, function)?

@@ -6,6 +6,7 @@ import struct
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError
@@ -23,23 +24,50 @@ STALE = struct.pack("<Q", 0x7FF0_0000_0000_0002)
 
 
 @dataclass
+class Histogram:
+    """A native one, whose buckets follow each other from the index 0."""
+
+    schema: int
+    sum: float
+    zero_count: int
+    positive: Sequence[int]
+    negative: Sequence[int]
+
+    def encode(self, time: int) -> bytes:
+        count = self.zero_count + sum(self.positive) + sum(self.negative)
+        numbers = [(1, count), (4, zigzag(self.schema)), (6, self.zero_count), (15, time)]
+        fields = [varint(tag << 3) + varint(number) for tag, number in numbers]
+        fields += [varint(tag << 3 | 1) + struct.pack("<d", number) for tag, number in [(3, self.sum), (5, 0.001)]]
+        for tag, counts in (8, self.negative), (11, self.positive):
+            deltas = b"".join(varint(zigzag(after - before)) for before, after in pairwise([0, *counts]))
+            fields += [message(tag, varint(2 << 3) + varint(len(counts))), message(tag + 1, deltas)]
+        return b"".join(fields)
+
+
+@dataclass
 class Series:
     labels: dict[str, str]
     # Times are in milliseconds. None is a stale marker.
     samples: Sequence[tuple[int, float | None]]
     exemplars: Sequence[tuple[int, float, dict[str, str]]] = ()
+    histograms: Sequence[tuple[int, Histogram]] = ()
 
     def encode(self) -> bytes:
         samples = b"".join(message(2, point(1, time, value)) for time, value in self.samples)
         exemplars = b"".join(
             message(3, pairs(labels) + point(2, time, value)) for time, value, labels in self.exemplars
         )
-        return message(1, pairs(self.labels) + samples + exemplars)
+        histograms = b"".join(message(4, histogram.encode(time)) for time, histogram in self.histograms)
+        return message(1, pairs(self.labels) + samples + exemplars + histograms)
 
 
 @cache
 def varint(number: int) -> bytes:
     return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
+
+
+def zigzag(number: int) -> int:
+    return number << 1 ^ number >> 63
 
 
 def message(tag: int, content: bytes) -> bytes:
@@ -97,6 +125,7 @@ class Prometheus(Daemon):
         (folder / "prometheus.yaml").write_text("{}")
         flags = ["--config.file=prometheus.yaml", "--storage.tsdb.path=samples", "--enable-feature=exemplar-storage"]
         flags += [f"--web.listen-address=127.0.0.1:{port}", "--web.enable-remote-write-receiver"]
+        flags += ["--enable-feature=native-histograms"]
         super().__init__(folder, port, [PROMETHEUS, *flags])
 
     def probe(self) -> None:

@@ -14,6 +14,7 @@ use crate::{Execution, StatementError, StatementRequest};
 mod evaluate;
 mod filter;
 mod function;
+mod histograms;
 mod listing;
 mod resources;
 mod rows;

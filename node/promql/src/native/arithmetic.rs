@@ -82,7 +82,8 @@ impl Histogram {
         }
         let mut both = [Cow::Borrowed(self), Cow::Borrowed(other)];
         if self.custom_bounds != other.custom_bounds {
-            let is_shared = |bound: &f64| other.custom_bounds.get(position(&other.custom_bounds, *bound)) == Some(bound);
+            let is_shared =
+                |bound: &f64| other.custom_bounds.get(position(&other.custom_bounds, *bound)) == Some(bound);
             let shared = Vec::from_iter(self.custom_bounds.iter().copied().filter(is_shared));
             both.iter_mut().for_each(|histogram| histogram.to_mut().keep_bounds(&shared));
         }

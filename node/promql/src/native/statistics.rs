@@ -8,10 +8,7 @@ impl Histogram {
     pub(crate) fn variance(&self) -> f64 {
         let (mean, mut squares) = (self.sum / self.count, Sum::default());
         for bucket in self.buckets() {
-            let middle = match self.is_linear(bucket) {
-                true => (bucket.lower + bucket.upper) / 2.0,
-                false => (bucket.lower * bucket.upper).sqrt().copysign(bucket.upper),
-            };
+            let middle = self.middle(bucket, bucket.lower, bucket.upper);
             squares.add(bucket.count * (middle - mean) * (middle - mean));
         }
         squares.value() / self.count
@@ -75,12 +72,22 @@ impl Histogram {
             } else if value < upper && lower == f64::NEG_INFINITY {
                 return Some(below + count);
             } else if value < upper {
-                let scale = |value: f64| if self.is_linear(bucket) { value } else { value.abs().log2() };
-                return Some(below + count * ((scale(value) - scale(lower)) / (scale(upper) - scale(lower))));
+                return Some(below + count * self.share_below(bucket, value));
             }
             below += count;
         }
         None
+    }
+
+    /// The share of a bucket's observations up to a value in it.
+    pub(super) fn share_below(&self, bucket: Bucket, value: f64) -> f64 {
+        let scale = |value: f64| if self.is_linear(bucket) { value } else { value.abs().log2() };
+        (scale(value) - scale(bucket.lower)) / (scale(bucket.upper) - scale(bucket.lower))
+    }
+
+    /// The typical value of a part of a bucket.
+    pub(super) fn middle(&self, bucket: Bucket, from: f64, to: f64) -> f64 {
+        if self.is_linear(bucket) { (from + to) / 2.0 } else { (from * to).sqrt().copysign(to) }
     }
 
     fn in_buckets(&self) -> f64 {
@@ -92,7 +99,7 @@ impl Histogram {
     }
 
     /// A bucket around zero ends there if no other bucket is on that side.
-    fn narrowed(&self, bucket: Bucket) -> Bucket {
+    pub(super) fn narrowed(&self, bucket: Bucket) -> Bucket {
         let is_open = !self.is_custom() || bucket.lower == f64::NEG_INFINITY;
         match (self.negative.is_empty(), self.positive.is_empty()) {
             _ if !(is_open && bucket.lower < 0.0 && 0.0 < bucket.upper) => bucket,

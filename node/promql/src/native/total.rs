@@ -19,7 +19,8 @@ pub(crate) struct Total {
 impl Total {
     pub(crate) fn new(first: &Histogram) -> Self {
         let Histogram { schema, zero_threshold, .. } = *first;
-        let lost = Histogram { schema, zero_threshold, custom_bounds: first.custom_bounds.clone(), ..Histogram::default() };
+        let lost =
+            Histogram { schema, zero_threshold, custom_bounds: first.custom_bounds.clone(), ..Histogram::default() };
         Self { sum: first.clone(), lost, terms: 1.0, scale: 1.0 }
     }
 

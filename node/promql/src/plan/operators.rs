@@ -1,7 +1,7 @@
 //! Lowers binary operators and aggregations.
 
 use promql_parser::parser::value::ValueType;
-use promql_parser::parser::{AggregateExpr, BinaryExpr, LabelModifier, VectorMatchCardinality};
+use promql_parser::parser::{AggregateExpr, BinaryExpr, Expr, LabelModifier, VectorMatchCardinality};
 
 use super::flow::Flow;
 use super::{Planner, experimental};
@@ -14,17 +14,18 @@ use crate::matching::{Cardinality, Join, Matching, Operation};
 use crate::operator::Operator;
 use crate::pipeline::Source;
 use crate::pointwise::Pointwise;
-use crate::syntax::invalid;
+use crate::syntax::{TRIM_MARK, invalid};
 use crate::top::Top;
 
 impl Planner<'_> {
     pub(super) fn binary(&mut self, binary: &BinaryExpr, grid: Grid) -> Result<Flow> {
+        let lhs = trimmed(binary).unwrap_or(&binary.lhs);
         let (vector, function) = if binary.rhs.value_type() == ValueType::Scalar {
-            (&binary.lhs, Pointwise::ScalarRight(operator(binary)?, self.scalar(&binary.rhs, grid)?))
-        } else if binary.lhs.value_type() == ValueType::Scalar {
-            (&binary.rhs, Pointwise::ScalarLeft(operator(binary)?, self.scalar(&binary.lhs, grid)?))
+            (lhs, Pointwise::ScalarRight(operator(binary)?, self.scalar(&binary.rhs, grid)?))
+        } else if lhs.value_type() == ValueType::Scalar {
+            (&*binary.rhs, Pointwise::ScalarLeft(operator(binary)?, self.scalar(lhs, grid)?))
         } else {
-            let (left, right) = (self.collect(&binary.lhs, grid)?, self.collect(&binary.rhs, grid)?);
+            let (left, right) = (self.collect(lhs, grid)?, self.collect(&binary.rhs, grid)?);
             return self.matching(binary, left, right, grid);
         };
         self.map(vector, function, grid)
@@ -94,6 +95,14 @@ pub(super) fn operator(binary: &BinaryExpr) -> Result<Operator> {
 fn symbol(binary: &BinaryExpr) -> Result<String> {
     match binary.modifier.as_ref().map(|modifier| &modifier.fill_values) {
         Some(fill) if fill.lhs.is_some() || fill.rhs.is_some() => Err(experimental("fill")),
-        _ => Ok(binary.op.to_string()),
+        _ if trimmed(binary).is_none() => Ok(binary.op.to_string()),
+        _ if binary.return_bool() => Err(invalid("bool modifier can only be used on comparison operators")),
+        _ => Ok(format!("{}/", binary.op)),
     }
+}
+
+/// The left side, if the operator is `</` or `>/`. See [`TRIM_MARK`].
+fn trimmed(binary: &BinaryExpr) -> Option<&Expr> {
+    let Expr::Binary(left) = &*binary.lhs else { return None };
+    matches!(&*left.rhs, Expr::NumberLiteral(number) if number.val == TRIM_MARK).then_some(&*left.lhs)
 }

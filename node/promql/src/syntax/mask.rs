@@ -19,6 +19,9 @@ const MAX_TOKENS: usize = 10_000;
 /// The parser, the planner and the drop of a tree recurse. A test checks that this takes half of a stack of 2 MiB.
 const MAX_DEPTH: usize = 256;
 
+/// The parser lacks `</` and `>/`, so it gets `a == bool MARK < b` for `a </ b`. No index of a number is so large.
+pub(crate) const TRIM_MARK: f64 = MAX_TOKENS as f64;
+
 const OPERATORS: [&str; 12] = ["==", "!=", "<=", ">=", "<", ">", "+", "-", "*", "/", "%", "^"];
 const OPERATOR_WORDS: [&str; 4] = ["and", "or", "unless", "atan2"];
 const CLAUSES: [&str; 7] = ["by", "without", "bool", "on", "ignoring", "group_left", "group_right"];
@@ -70,6 +73,7 @@ pub(super) fn mask(text: &str, times: Times, compiler: &mut Compiler) -> Result<
         let start = masker.cursor;
         let (token, text) = masker.token(previous)?;
         match token {
+            Token::Operator if text.starts_with("== bool") => level.operators += 2,
             Token::Operator | Token::Sign | Token::Suffix => level.operators += 1,
             Token::Open => outer.push(std::mem::take(&mut level)),
             Token::Close => {
@@ -120,7 +124,7 @@ impl Masker<'_> {
             let other = if is_among(&CLAUSES) { Token::Clause } else { Token::Operand };
             (if is_among(&OPERATOR_WORDS) { Token::Operator } else { other }, word.into())
         } else if let Some(trim) = self.cursor.eat_any(&["</", ">/"]) {
-            return Err(self.cursor.error(&format!("the operator {trim}, which trims native histograms, is not supported")));
+            (Token::Operator, format!("== bool {TRIM_MARK} {}", &trim[..1]))
         } else if let Some(operator) = self.cursor.eat_any(&OPERATORS) {
             (if matches!(operator, "+" | "-") { Token::Sign } else { Token::Operator }, operator.into())
         } else {

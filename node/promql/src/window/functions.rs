@@ -1,8 +1,8 @@
 //! The functions of a range.
 
-use crate::series::Point;
 use crate::math::{Mean, Sum, Variance};
 use crate::scalar::Scalar;
+use crate::series::Point;
 
 pub(crate) enum Function {
     Change(Change),
@@ -26,8 +26,12 @@ pub(crate) enum OfHistograms {
     Last,
     Changes,
     Resets,
-    LastChange { is_rate: bool },
-    Total { is_mean: bool },
+    LastChange {
+        is_rate: bool,
+    },
+    Total {
+        is_mean: bool,
+    },
 }
 
 impl OfHistograms {

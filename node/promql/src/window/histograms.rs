@@ -69,7 +69,8 @@ impl Range<'_> {
     fn merged(&self, part: fn(usize) -> std::ops::Range<usize>) -> Vec<(i64, Sample)> {
         let floats = self.floats[part(self.floats.len())].iter().map(|&(time, value)| (time, value.into()));
         let histograms = self.histograms[part(self.histograms.len())].iter();
-        let mut samples = Vec::from_iter(floats.chain(histograms.map(|it| (it.0, Sample::Histogram(Arc::clone(&it.1))))));
+        let mut samples =
+            Vec::from_iter(floats.chain(histograms.map(|it| (it.0, Sample::Histogram(Arc::clone(&it.1))))));
         samples.sort_by_key(|point| point.0);
         samples
     }

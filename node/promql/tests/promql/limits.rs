@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use raftduck_promql::{Answer, Error, Evaluation, Labels, METRIC_NAME, Options, Times, Value};
+use raftduck_promql::{Answer, Error, Evaluation, Histogram, Labels, METRIC_NAME, Options, Sample, Times, Value};
 
 use crate::{evaluate, series, shown};
 
@@ -16,6 +16,7 @@ fn the_deepest_queries_take_half_of_a_threads_stack() {
         ("", "+x"),
         ("", " or x"),
         ("x^", ""),
+        ("", "</1"),
         ("1+", ""),
         ("abs(", ")"),
         ("sum(", ")"),
@@ -107,4 +108,23 @@ fn work_within_one_series_can_be_cancelled() {
     evaluation.cancel_when(move || checks.fetch_add(1, Relaxed) > 10);
     let mut samples = Vec::from_iter((0..11_000).map(|second| (second * 1000, Some(1.0))));
     assert_eq!(evaluation.add(0, series("x 1").0, &mut samples), Err(Error::Cancelled));
+}
+
+#[test]
+fn buckets_count_and_the_gaps_between_them_do_not() {
+    let with = |schema, positive: Vec<(i32, f64)>| {
+        let histogram = Histogram { count: positive.len() as f64, schema, positive, ..Histogram::default() };
+        histogram.validated().map(|histogram| [(series("x 0").0, vec![(0, Some(Sample::from(histogram)))])])
+    };
+    for schema in [-4, 8, i32::MAX] {
+        let sparse = with(schema, vec![(i32::MIN, 1.0), (i32::MAX, 1.0)]).unwrap();
+        assert_eq!(shown("histogram_count(sum(x + x))", NOW, &sparse), "{} 4");
+    }
+    assert!(with(0, vec![(1, 1.0), (0, 1.0)]).is_err() && with(Histogram::CUSTOM_SCHEMA, vec![(1, 1.0)]).is_err());
+    // One sample of 1.6 MB is current at 10,000 steps.
+    let dense = with(8, (0..100_000).map(|index| (index, 1.0)).collect()).unwrap();
+    for query in ["x", "x * 2", "sum(x)", "sum_over_time(x[1m])"] {
+        let answer = evaluate(query, Times::Range { start: 0, end: 10_000, step: 1 }, &dense);
+        assert!(matches!(answer, Err(Error::TooLarge(_))), "{query}");
+    }
 }

@@ -12,9 +12,19 @@ use regex::Regex;
 use self::script::{Case, Command, Line, split};
 use crate::{Samples, evaluate};
 
-/// The cases that fail, by file and line. promqltest turns on the feature flag `promql-delayed-name-removal`, and we
-/// do what Prometheus does without it. docs/reference/promql.md explains them.
-const DIFFERENCES: [&str; 8] = [
+/// The cases that fail, by file and line. docs/reference/promql.md explains them.
+const DIFFERENCES: [&str; 17] = [
+    // The values are right, but the warning of "conflicting counter resets" is missing.
+    "native_histograms.test:1994",
+    "native_histograms.test:1999",
+    "native_histograms.test:2004",
+    "native_histograms.test:2009",
+    "native_histograms.test:2017",
+    "native_histograms.test:2022",
+    "native_histograms.test:2084",
+    "native_histograms.test:2088",
+    "native_histograms.test:2092",
+    // For the rest, promqltest turns on the feature flag `promql-delayed-name-removal`.
     // `label_replace` and `label_join` read the name that `rate` has dropped.
     "name_label_dropping.test:59",
     "name_label_dropping.test:64",
@@ -33,8 +43,6 @@ enum Kind {
     Stable,
     /// It has syntax that needs a feature flag in Prometheus, and must be refused.
     Experimental,
-    /// It has an operator that trims native histograms, and must be refused.
-    Trimming,
     /// It selects a series with start times, which need a feature flag too.
     StartTimes,
 }
@@ -54,7 +62,7 @@ fn prometheus_own_tests_pass() {
                     let kind = storage.classify(&case);
                     let result = match kind {
                         Kind::Stable => check(&case, &storage.series),
-                        Kind::Experimental | Kind::Trimming => check_refusal(&case),
+                        Kind::Experimental => check_refusal(&case),
                         Kind::StartTimes => Ok(()),
                     };
                     *counts.entry(kind).or_default() += 1;
@@ -69,8 +77,7 @@ fn prometheus_own_tests_pass() {
     }
     println!("{counts:?}, of which {} differ", failed.len());
     assert_eq!(failed, BTreeSet::from(DIFFERENCES.map(String::from)));
-    let expected =
-        [(Kind::Stable, 1173), (Kind::Experimental, 341), (Kind::Trimming, 110), (Kind::StartTimes, 30)];
+    let expected = [(Kind::Stable, 2055), (Kind::Experimental, 341), (Kind::StartTimes, 38)];
     assert_eq!(counts, BTreeMap::from(expected));
 }
 
@@ -113,9 +120,6 @@ impl Storage {
         if EXPERIMENTAL.is_match(&LITERAL.replace_all(&case.query, " ")) {
             return Kind::Experimental;
         }
-        if case.query.contains("</") || case.query.contains(">/") {
-            return Kind::Trimming;
-        }
         let Ok(evaluation) = Evaluation::new(&case.query, case.times, Options::default()) else { return Kind::Stable };
         let is_read = |labels: &Labels| {
             evaluation.selectors().iter().any(|selector| {
@@ -146,8 +150,12 @@ fn check(case: &Case, storage: &[(Labels, Samples)]) -> Result<(), String> {
         (Err(error), Some(pattern)) if fits(pattern, &error.to_string()) => return Ok(()),
         (result, failure) => return Err(format!("got {result:?}, expected the failure {failure:?}")),
     };
+    check_value(case, answer.value, storage)?;
     check_annotations(case, "warn", &answer.warnings)?;
-    check_annotations(case, "info", &answer.infos)?;
+    check_annotations(case, "info", &answer.infos)
+}
+
+fn check_value(case: &Case, value: Value, storage: &[(Labels, Samples)]) -> Result<(), String> {
     let (start, step) = match expected(case, "range").first().map_or(case.times, |range| script::times(range).0) {
         Times::Instant(time) => (time, 0),
         Times::Range { start, step, .. } => (start, step),
@@ -161,15 +169,13 @@ fn check(case: &Case, storage: &[(Labels, Samples)]) -> Result<(), String> {
     if !is_ordered {
         wanted.sort_by(|a, b| a.labels.cmp(&b.labels));
     }
-    match answer.value {
+    match value {
         Value::String(_, text) => {
             let is_equal = expected(case, "string").iter().any(|quoted| quoted[1..quoted.len() - 1] == text);
             return if is_equal { Ok(()) } else { Err(format!("got {text:?}")) };
         }
         Value::Matrix(series) => return compare(&series, &wanted),
-        Value::Scalar(time, value) => {
-            compare(&[Series::new(Labels::default(), vec![(time, value)])], &wanted)?
-        }
+        Value::Scalar(time, value) => compare(&[Series::new(Labels::default(), vec![(time, value)])], &wanted)?,
         Value::Vector(mut series) => {
             if !is_ordered {
                 series.sort_by(|a, b| a.labels.cmp(&b.labels));

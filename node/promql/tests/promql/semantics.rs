@@ -26,7 +26,7 @@ fn the_order_of_series_and_samples_does_not_matter() {
 
 #[test]
 fn of_samples_at_one_time_the_first_counts() {
-    let x = (series("x 0").0, vec![(1, Some(5.0)), (0, Some(1.0)), (1, Some(3.0))]);
+    let x = (series("x 0").0, vec![(1, Some(5.0.into())), (0, Some(1.0.into())), (1, Some(3.0.into()))]);
     assert_eq!(shown("sum_over_time(x[1m])", Times::Instant(1), &[x]), "{} 6");
 }
 

@@ -3,18 +3,16 @@
 use std::collections::{HashMap, HashSet};
 
 use arrow::array::RecordBatch;
-use futures::future::try_join;
 use raftduck_formats::MemoryReserver;
-use raftduck_model::promql::HISTOGRAMS;
-use raftduck_promql::{Answer, Error, Evaluation, Labels, METRIC_NAME, Options, Selector};
+use raftduck_promql::{Answer, Error, Evaluation, Labels, Options, Sample};
 use raftduck_request::problem::{Code, Problem};
 use raftduck_rows::batch::value_bytes;
 use tokio_util::sync::CancellationToken;
 
 use super::PromQuery;
-use super::filter::Filter;
+use super::histograms::{self, HistogramRows, MixedSample};
 use super::resources::{compute, evaluation_limit, reserve};
-use super::rows::{Sample, SampleRows, SeriesRows, is_selected, sort_and_deduplicate};
+use super::rows::{SampleRows, SeriesRows, is_selected, sort_and_deduplicate};
 use super::source::{Source, next_batch};
 use crate::cache::MemorySize;
 use crate::{Execution, StatementError};
@@ -43,16 +41,24 @@ pub(super) async fn evaluate(
         let selectors = pass.evaluation.selectors().to_vec();
         for (index, selector) in selectors.iter().enumerate() {
             let filter = source.filter(selector);
-            let histograms = refuse_histograms(work, source, selector, &filter);
-            let ((), slices) = try_join(histograms, source.slices(work, &filter)).await?;
-            for slice in 0..slices {
-                let mut pieces = source.samples(work, &filter, slice, slices).await?;
-                while let Some(batch) = next_batch(work.asked, &mut pieces).await? {
-                    pass = compute(work, move || pass.add(index, &batch)).await?;
+            let slices = source.slices(work, &filter).await?;
+            for slice in 0..slices.count {
+                if slices.has_histograms {
+                    let mut pieces = source.histograms(work, &filter, slice, slices).await?;
+                    while let Some(batch) = next_batch(work.asked, &mut pieces).await? {
+                        pass = compute(work, move || pass.hold_histograms(index, &batch)).await?;
+                    }
                 }
-            }
-            if !pass.held.is_empty() {
-                pass = compute(work, move || pass.add_held(index)).await?;
+                if slices.has_samples {
+                    let mut pieces = source.samples(work, &filter, slice, slices).await?;
+                    while let Some(batch) = next_batch(work.asked, &mut pieces).await? {
+                        pass = compute(work, move || pass.add(index, &batch)).await?;
+                    }
+                }
+                if !pass.held.is_empty() {
+                    let is_last = slice + 1 == slices.count;
+                    pass = compute(work, move || pass.add_held(index, is_last)).await?;
+                }
             }
         }
         if !pass.is_void {
@@ -62,82 +68,86 @@ pub(super) async fn evaluate(
     }
 }
 
-/// Leaving them out would be a wrong answer without a word.
-async fn refuse_histograms(
-    work: Execution<'_>,
-    source: &Source,
-    selector: &Selector,
-    filter: &Filter,
-) -> Result<(), StatementError> {
-    if !source.present.has_histograms {
-        return Ok(());
-    }
-    let mut pieces = source.distinct(work, HISTOGRAMS, "name, labels", filter).await?;
-    while let Some(batch) = next_batch(work.asked, &mut pieces).await? {
-        let matchers = selector.matchers.clone();
-        let check = move || {
-            let rows = SeriesRows::of(&batch)?;
-            for row in 0..batch.num_rows() {
-                let (labels, _) = rows.get(row)?;
-                if is_selected(&labels, &matchers) {
-                    let name = labels.get(METRIC_NAME).unwrap_or_default();
-                    let detail = format!("{name:.200} is a native histogram, which PromQL does not support here");
-                    let hint = format!("leave it out of the selector, or read the table {HISTOGRAMS} with SQL");
-                    return Err(StatementError::Final(Problem::new(Code::NotSupported, detail).hint(hint)));
-                }
-            }
-            Ok(())
-        };
-        compute(work, check).await?;
-    }
-    Ok(())
-}
-
 /// One reading of all selectors.
 ///
 /// The evaluation takes each series once. But a series whose labels have several spellings comes in as many rows, from any
 /// stores. So a pass that meets an unusual spelling only goes on to find them all, and the next one joins their rows.
+/// Likewise, the histograms of a slice wait for the floats that their series may have.
 struct Pass {
     evaluation: Evaluation,
     /// The series that have an unusual spelling.
     respelled: HashSet<Labels>,
     /// Whether this pass has added to `respelled`.
     is_void: bool,
-    /// The samples of those series, for the current selector.
-    held: HashMap<Labels, Vec<Sample>>,
+    /// The samples of those series, and of the current slice's series with histograms.
+    held: HashMap<Labels, Vec<MixedSample>>,
+    held_bytes: usize,
     room: MemoryReserver,
-    /// The memory that is in use beside the evaluation's and a batch's.
+    /// The memory that is in use beside the evaluation's, a batch's and `held_bytes`.
     bytes: usize,
 }
 
 impl Pass {
     fn new(evaluation: Evaluation, respelled: HashSet<Labels>, room: MemoryReserver, reserved: usize) -> Self {
         let bytes = reserved + respelled.iter().map(MemorySize::bytes).sum::<usize>();
-        Self { evaluation, respelled, is_void: false, held: HashMap::new(), room, bytes }
+        Self { evaluation, respelled, is_void: false, held: HashMap::new(), held_bytes: 0, room, bytes }
     }
 
     fn add(mut self, index: usize, batch: &RecordBatch) -> Result<Self, StatementError> {
         let (series, lists, mut samples) = (SeriesRows::of(batch)?, SampleRows::of(batch)?, Vec::new());
         for row in 0..batch.num_rows() {
-            let (labels, is_canonical) = series.get(row)?;
-            if !is_canonical && self.selects(index, &labels) && self.respelled.insert(labels.clone()) {
-                self.is_void = true;
-                self.bytes += labels.bytes();
-            }
+            let labels = self.labels(index, &series, row)?;
             if self.is_void {
                 continue;
             }
             samples.clear();
             lists.append(row, &mut samples)?;
-            if self.respelled.contains(&labels) {
-                self.bytes += labels.bytes() + size_of_val(samples.as_slice());
-                self.held.entry(labels).or_default().extend_from_slice(&samples);
+            if self.respelled.contains(&labels) || self.held.contains_key(&labels) {
+                self.hold(&labels, samples.iter().map(|&(time, value)| (time, value.map(Sample::Float))));
             } else {
                 sort_and_deduplicate(&mut samples);
                 self.evaluation.add(index, labels, &mut samples).map_err(failure)?;
             }
         }
-        reserve(&self.room, self.bytes + self.evaluation.bytes() + value_bytes(batch))?;
+        self.reserved(value_bytes(batch))
+    }
+
+    fn hold_histograms(mut self, index: usize, batch: &RecordBatch) -> Result<Self, StatementError> {
+        let (series, rows, mut selected) = (SeriesRows::of(batch)?, HistogramRows::of(batch)?, None);
+        for row in 0..batch.num_rows() {
+            if !series.repeats(row) {
+                let labels = self.labels(index, &series, row)?;
+                selected = (!self.is_void && self.selects(index, &labels)).then_some(labels);
+            }
+            if let Some(labels) = &selected {
+                self.hold(labels, rows.get(row, labels)?.into_iter());
+            }
+        }
+        self.reserved(value_bytes(batch))
+    }
+
+    /// Those of a row. It notes an unusual spelling.
+    fn labels(&mut self, index: usize, series: &SeriesRows, row: usize) -> Result<Labels, StatementError> {
+        let (labels, is_canonical) = series.get(row)?;
+        if !is_canonical && self.selects(index, &labels) && self.respelled.insert(labels.clone()) {
+            self.is_void = true;
+            self.bytes += labels.bytes();
+        }
+        Ok(labels)
+    }
+
+    fn hold(&mut self, labels: &Labels, samples: impl Iterator<Item = MixedSample>) {
+        let samples = samples.inspect(|sample| self.held_bytes += histograms::bytes(sample));
+        if let Some(held) = self.held.get_mut(labels) {
+            held.extend(samples);
+        } else {
+            self.held.insert(labels.clone(), samples.collect());
+            self.held_bytes += labels.bytes();
+        }
+    }
+
+    fn reserved(self, batch_bytes: usize) -> Result<Self, StatementError> {
+        reserve(&self.room, self.bytes + self.held_bytes + self.evaluation.bytes() + batch_bytes)?;
         Ok(self)
     }
 
@@ -145,12 +155,20 @@ impl Pass {
         self.evaluation.selectors().get(index).is_some_and(|selector| is_selected(labels, &selector.matchers))
     }
 
-    fn add_held(mut self, index: usize) -> Result<Self, StatementError> {
+    /// At the end of a slice. The spellings of a series may be in any slices, so such a one waits for the last.
+    fn add_held(mut self, index: usize, is_last: bool) -> Result<Self, StatementError> {
         for (labels, mut samples) in std::mem::take(&mut self.held) {
-            sort_and_deduplicate(&mut samples);
-            self.evaluation.add(index, labels, &mut samples).map_err(failure)?;
+            if !is_last && self.respelled.contains(&labels) {
+                self.held.insert(labels, samples);
+                continue;
+            }
+            self.held_bytes -= labels.bytes() + samples.iter().map(histograms::bytes).sum::<usize>();
+            if !self.is_void {
+                histograms::sort(&mut samples);
+                self.evaluation.add(index, labels, &mut samples).map_err(failure)?;
+            }
         }
-        Ok(self)
+        self.reserved(0)
     }
 }
 

@@ -88,8 +88,13 @@ fn parse_arguments(values: Vec<Option<String>>, now: i64) -> Option<PromQuery> {
 
 fn series_of(value: Value) -> Result<Vec<Series>, StatementError> {
     match value {
+        Value::Vector(series) | Value::Matrix(series) if series.iter().any(|it| !it.histograms.is_empty()) => {
+            let problem = "the query of promql() has to return numbers, not native histograms: \
+                apply histogram_quantile, histogram_count or histogram_sum";
+            Err(StatementError::of_class("42804", problem))
+        }
         Value::Vector(series) | Value::Matrix(series) => Ok(series),
-        Value::Scalar(time, value) => Ok(vec![Series { labels: Labels::default(), points: vec![(time, value)] }]),
+        Value::Scalar(time, value) => Ok(vec![Series::new(Labels::default(), vec![(time, value)])]),
         Value::String(..) => {
             Err(StatementError::of_class("42804", "the query of promql() has to return numbers, not a string"))
         }

@@ -45,6 +45,14 @@ impl SeriesRows {
         Ok(Self { names, labels: batch.columns().get(1).map(texts).transpose()? })
     }
 
+    /// Whether a row has the same texts as the one before it.
+    pub(super) fn repeats(&self, row: usize) -> bool {
+        let repeats = |texts: &StringArray| {
+            texts.is_valid(row) && texts.is_valid(row - 1) && texts.value(row) == texts.value(row - 1)
+        };
+        row > 0 && repeats(&self.names) && self.labels.as_ref().is_none_or(repeats)
+    }
+
     /// The labels of a row, and whether they are spelled as the telemetry server spells them. No two rows that are have
     /// the same labels. But rows from SQL may have other spellings.
     pub(super) fn get(&self, row: usize) -> Result<(Labels, bool), StatementError> {

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use futures::StreamExt;
+use futures::future::try_join;
 use raftduck_cluster::view::ClusterView;
-use raftduck_model::promql::SAMPLES;
+use raftduck_model::promql::{HISTOGRAMS, SAMPLES};
 use raftduck_model::{Feature, Table};
 use raftduck_promql::Selector;
 use raftduck_request::answer::{ResultError, ResultItem, ResultStream};
@@ -13,6 +14,8 @@ use raftduck_sql::{Authority, MetricTables, Param, Params};
 use raftduck_wire::http::{Consistency, Partial};
 
 use super::filter::Filter;
+use super::histograms;
+use super::resources::evaluation_limit;
 use crate::gather::{for_each_batch, numbers};
 use crate::hidden_columns::stored_id;
 use crate::prepare::Names;
@@ -22,6 +25,23 @@ use crate::{Execution, Snapshot, StatementError, StatementRequest};
 const SLICE_SAMPLES: u64 = 4 << 20;
 /// The part of a caller's own memory limit that is allowed for a sample. Series differ in length, and so slices in size.
 const SAMPLE_BYTES: u64 = 64;
+
+/// The gateway holds the histograms of a slice. This much of an evaluation's limit is allowed for 16 bytes of them.
+const HISTOGRAM_WEIGHT_BYTES: u64 = 64;
+
+/// How the series of a selector are read. A series is in the same slice of both tables.
+#[derive(Clone, Copy)]
+pub(super) struct Slices {
+    pub count: u64,
+    pub has_samples: bool,
+    pub has_histograms: bool,
+}
+
+impl Slices {
+    fn condition(self, slice: u64) -> String {
+        if self.count > 1 { format!(" AND hash(labels) % {} = {slice}", self.count) } else { String::new() }
+    }
+}
 
 /// The tables of metrics, as somebody may read them.
 pub(super) struct Source {
@@ -70,20 +90,46 @@ impl Source {
         .await
     }
 
-    /// The number of slices in which the samples have to be read. It is 0 if there are none.
-    pub(super) async fn slices(&self, work: Execution<'_>, filter: &Filter) -> Result<u64, StatementError> {
-        if !self.present.has_samples {
-            return Ok(0);
-        }
-        let sql = format!("SELECT count(*) AS samples FROM main.{SAMPLES} WHERE {}", filter.sql);
-        let (pieces, mut samples) = (self.select(work, &sql, filter).await?, 0_u64);
+    pub(super) async fn slices(&self, work: Execution<'_>, filter: &Filter) -> Result<Slices, StatementError> {
+        let weight = format!("coalesce(sum({}), 0)::BIGINT", histograms::WEIGHT);
+        let samples = self.total(work, self.present.has_samples.then_some(SAMPLES), "count(*)", filter);
+        let weight = self.total(work, self.present.has_histograms.then_some(HISTOGRAMS), &weight, filter);
+        let (samples, weight) = try_join(samples, weight).await?;
+        let allowed = work.asked.call.bounds.memory.map_or(u64::MAX, |memory| memory.0 / SAMPLE_BYTES);
+        let allowed_weight = (evaluation_limit(work) as u64 / HISTOGRAM_WEIGHT_BYTES).max(1);
+        let count = samples.div_ceil(allowed.clamp(1, SLICE_SAMPLES)).max(weight.div_ceil(allowed_weight));
+        Ok(Slices { count, has_samples: samples > 0, has_histograms: weight > 0 })
+    }
+
+    /// The value of an aggregate, or 0 without a table.
+    async fn total(
+        &self,
+        work: Execution<'_>,
+        table: Option<&str>,
+        aggregate: &str,
+        filter: &Filter,
+    ) -> Result<u64, StatementError> {
+        let Some(table) = table else { return Ok(0) };
+        let sql = format!("SELECT {aggregate} AS total FROM main.{table} WHERE {}", filter.sql);
+        let (pieces, mut total) = (self.select(work, &sql, filter).await?, 0_u64);
         let add = |batch: RecordBatch| {
-            samples += numbers::<1>(&batch)?.as_flattened().iter().sum::<u64>();
+            total += numbers::<1>(&batch)?.as_flattened().iter().sum::<u64>();
             Ok(())
         };
         for_each_batch(work.asked, pieces, add).await?;
-        let allowed = work.asked.call.bounds.memory.map_or(u64::MAX, |memory| memory.0 / SAMPLE_BYTES);
-        Ok(samples.div_ceil(allowed.clamp(1, SLICE_SAMPLES)))
+        Ok(total)
+    }
+
+    /// A row for each histogram of a slice.
+    pub(super) async fn histograms(
+        &self,
+        work: Execution<'_>,
+        filter: &Filter,
+        slice: u64,
+        slices: Slices,
+    ) -> Result<ResultStream, StatementError> {
+        let (columns, share) = (histograms::COLUMNS, slices.condition(slice));
+        self.select(work, &format!("SELECT {columns} FROM main.{HISTOGRAMS} WHERE {}{share}", filter.sql), filter).await
     }
 
     /// A row for each series of a slice. Since `labels` is the partition key, each store completes its groups.
@@ -92,9 +138,9 @@ impl Source {
         work: Execution<'_>,
         filter: &Filter,
         slice: u64,
-        slices: u64,
+        slices: Slices,
     ) -> Result<ResultStream, StatementError> {
-        let share = if slices > 1 { format!(" AND hash(labels) % {slices} = {slice}") } else { String::new() };
+        let share = slices.condition(slice);
         let sql = format!(
             "SELECT name, labels, list(ts) AS times, list(value) AS numbers FROM main.{SAMPLES} WHERE {}{share} \
              GROUP BY name, labels",

@@ -37,8 +37,10 @@ pub(super) fn sequence(text: &str) -> impl Iterator<Item = Histogram> {
 
 fn parse(text: &str) -> Histogram {
     static FIELD: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(\w+): *(?:\[(.*?)\]|([^\s}]+))").unwrap());
-    let fields = BTreeMap::<&str, &str>::from_iter(FIELD.captures_iter(text).map(|field| field.extract::<2>().1.into()));
-    let list = |name: &str| fields.get(name).map_or("", |it| *it).split_whitespace().map(|it| it.parse::<f64>().unwrap());
+    let fields =
+        BTreeMap::<&str, &str>::from_iter(FIELD.captures_iter(text).map(|field| field.extract::<2>().1.into()));
+    let list =
+        |name: &str| fields.get(name).map_or("", |it| *it).split_whitespace().map(|it| it.parse::<f64>().unwrap());
     let number = |name| list(name).next().unwrap_or(0.0);
     Histogram {
         count: number("count"),
@@ -69,7 +71,9 @@ pub(super) fn from_classic(series: &[(Labels, Samples)]) -> Vec<(Labels, Samples
         for (time, sample) in samples {
             let Some(Sample::Float(value)) = *sample else { continue };
             match (suffix, labels.get("le").and_then(|bound| bound.parse::<f64>().ok())) {
-                ("bucket", Some(bound)) if !bound.is_nan() => times.entry(*time).or_default().buckets.push((bound, value)),
+                ("bucket", Some(bound)) if !bound.is_nan() => {
+                    times.entry(*time).or_default().buckets.push((bound, value))
+                }
                 ("count", _) => times.entry(*time).or_default().count = Some(value),
                 ("sum", _) => times.entry(*time).or_default().sum = value,
                 _ => {}
@@ -95,7 +99,8 @@ pub(super) fn is_like(got: &Histogram, wanted: &Histogram) -> bool {
         let [a, b] = [a, b].map(|counts| Vec::from_iter(counts.iter().filter(|bucket| bucket.1 != 0.0)));
         a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.0 == b.0 && is_close(a.1, b.1))
     };
-    (got.schema, got.zero_threshold, &got.custom_bounds) == (wanted.schema, wanted.zero_threshold, &wanted.custom_bounds)
+    (got.schema, got.zero_threshold, &got.custom_bounds)
+        == (wanted.schema, wanted.zero_threshold, &wanted.custom_bounds)
         && is_close(got.count, wanted.count)
         && is_close(got.sum, wanted.sum)
         && is_close(got.zero_count, wanted.zero_count)

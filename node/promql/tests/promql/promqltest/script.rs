@@ -105,7 +105,11 @@ impl Line {
             LazyLock::new(|| Regex::new(r#"(?:("[^"]*"|[^\s,="]+)\s*=\s*)?["']((?:[^"'\\]|\\.)*)["']"#).unwrap());
         static WORD: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(\{\{.*?\}\}|\S)+").unwrap());
         if let Ok(scalar) = line.parse() {
-            return Self { labels: Labels::default(), values: vec![Step::Value(Sample::Float(scalar))], is_start_times: false };
+            return Self {
+                labels: Labels::default(),
+                values: vec![Step::Value(Sample::Float(scalar))],
+                is_start_times: false,
+            };
         }
         let parts = LINE.captures(line).unwrap();
         let labels = LABEL.captures_iter(parts.get(2).map_or("", |labels| labels.as_str())).map(|label| {
@@ -146,12 +150,17 @@ fn expand(word: &str) -> Vec<Step> {
     match value {
         "_" => vec![Step::Missing; repeats.unwrap_or(1)],
         "stale" => vec![Step::Stale; count],
-        _ if value.starts_with("{{") => histograms::sequence(value).take(count).map(|it| Step::Value(it.into())).collect(),
+        _ if value.starts_with("{{") => {
+            histograms::sequence(value).take(count).map(|it| Step::Value(it.into())).collect()
+        }
         _ => {
             let mut signs = value.match_indices(['+', '-']).map(|(at, _)| value.split_at(at));
             let sum = signs.find_map(|(first, step)| Some((first.parse().ok()?, step.parse::<f64>().ok()?)));
             let (first, step) = sum.unwrap_or_else(|| (value.parse::<f64>().expect(word), 0.0));
-            std::iter::successors(Some(first), |value| Some(value + step)).take(count).map(|it| Step::Value(it.into())).collect()
+            std::iter::successors(Some(first), |value| Some(value + step))
+                .take(count)
+                .map(|it| Step::Value(it.into()))
+                .collect()
         }
     }
 }

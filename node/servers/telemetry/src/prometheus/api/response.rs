@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use raftduck_control::promql::{Labels, Series, Value, format_float};
+use raftduck_control::promql::{Bucket, Histogram, Labels, Series, Value, format_float};
 use raftduck_control::{Code, Problem};
 use raftduck_http::json;
 use raftduck_wire::http::media;
@@ -141,11 +141,43 @@ impl Serialize for Element<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (Self::Instant(series) | Self::Range(series)) = self;
         let mut points = series.points.iter().map(|&(time, value)| (Seconds(time), Float(value)));
-        let mut map = serializer.serialize_map(Some(2))?;
+        let mut histograms = series.histograms.iter().map(|(time, histogram)| (Seconds(*time), Native(histogram)));
+        let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("metric", &Metric(&series.labels))?;
-        match self {
-            Self::Instant(_) => map.serialize_entry("value", &points.next())?,
-            Self::Range(_) => map.serialize_entry("values", &Sequence(points))?,
+        if !series.points.is_empty() {
+            match self {
+                Self::Instant(_) => map.serialize_entry("value", &points.next())?,
+                Self::Range(_) => map.serialize_entry("values", &Sequence(points))?,
+            }
+        }
+        if !series.histograms.is_empty() {
+            match self {
+                Self::Instant(_) => map.serialize_entry("histogram", &histograms.next())?,
+                Self::Range(_) => map.serialize_entry("histograms", &Sequence(histograms))?,
+            }
+        }
+        map.end()
+    }
+}
+
+struct Native<'a>(&'a Histogram);
+
+impl Serialize for Native<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let buckets = self.0.buckets().map(|Bucket { lower, upper, includes_lower, includes_upper, count }| {
+            let boundary_rule: u8 = match (includes_lower, includes_upper) {
+                (false, true) => 0,
+                (true, false) => 1,
+                (false, false) => 2,
+                (true, true) => 3,
+            };
+            (boundary_rule, Float(lower), Float(upper), Float(count))
+        });
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("count", &Float(self.0.count))?;
+        map.serialize_entry("sum", &Float(self.0.sum))?;
+        if self.0.buckets().next().is_some() {
+            map.serialize_entry("buckets", &Sequence(buckets))?;
         }
         map.end()
     }
@@ -194,7 +226,7 @@ mod tests {
     use super::*;
 
     fn series(points: Vec<(i64, f64)>) -> Vec<Series> {
-        vec![Series { labels: [("a", "\"ü\n"), ("__name__", "up")].into_iter().collect(), points }]
+        vec![Series::new([("a", "\"ü\n"), ("__name__", "up")].into_iter().collect(), points)]
     }
 
     #[test]
