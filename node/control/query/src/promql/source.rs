@@ -26,7 +26,7 @@ const SLICE_SAMPLES: u64 = 4 << 20;
 /// The part of a caller's own memory limit that is allowed for a sample. Series differ in length, and so slices in size.
 const SAMPLE_BYTES: u64 = 64;
 
-/// The gateway holds the histograms of a slice. This much of an evaluation's limit is allowed for 16 bytes of them.
+/// The gateway holds the histograms of a slice. With this for 16 bytes, they take a quarter of an evaluation's limit.
 const HISTOGRAM_WEIGHT_BYTES: u64 = 64;
 
 /// How the series of a selector are read. A series is in the same slice of both tables.
