@@ -62,17 +62,26 @@ pub(crate) fn sum_fields(
 ) -> Option<usize> {
     let mut sum = 0;
     while !encoded.is_empty() {
-        let (tag, wire_type) = decode_key(&mut encoded).ok().filter(|_| depth < MAX_DEPTH)?;
-        let length = match wire_type {
-            WireType::Varint => encoded.iter().position(|byte| *byte < 0x80)? + 1,
-            WireType::ThirtyTwoBit => 4,
-            WireType::SixtyFourBit => 8,
-            WireType::LengthDelimited => decode_varint(&mut encoded).ok()?.try_into().ok()?,
-            WireType::StartGroup | WireType::EndGroup => return None,
-        };
-        sum += field(tag, encoded.split_off(..length)?, depth + 1)?;
+        let (tag, _, content) = take_field(&mut encoded).filter(|_| depth < MAX_DEPTH)?;
+        sum += field(tag, content, depth + 1)?;
     }
     Some(sum)
+}
+
+/// Takes the first field off a message: its tag, type and content. `None` if it is malformed.
+#[inline]
+pub(crate) fn take_field<'a>(encoded: &mut &'a [u8]) -> Option<(u32, WireType, &'a [u8])> {
+    let (tag, wire_type) = decode_key(&mut *encoded).ok()?;
+    let length: usize = match wire_type {
+        WireType::Varint => encoded.iter().position(|byte| *byte < 0x80)? + 1,
+        WireType::ThirtyTwoBit => 4,
+        WireType::SixtyFourBit => 8,
+        WireType::LengthDelimited => decode_varint(&mut *encoded).ok()?.try_into().ok()?,
+        WireType::StartGroup | WireType::EndGroup => return None,
+    };
+    let (content, rest) = encoded.split_at_checked(length)?;
+    *encoded = rest;
+    Some((tag, wire_type, content))
 }
 
 /// Decodes one record of a request. The inner error is why only this record is rejected.

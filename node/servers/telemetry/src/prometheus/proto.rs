@@ -23,6 +23,12 @@ messages! {
         exemplars: Vec<Exemplar> = 3 (message, repeated),
         histograms: Vec<Histogram> = 4 (message, repeated),
     }
+    /// A `TimeSeries` without its labels. A request repeats those for each sample, so they are read where they lie.
+    Points {
+        samples: Vec<Sample> = 2 (message, repeated),
+        exemplars: Vec<Exemplar> = 3 (message, repeated),
+        histograms: Vec<Histogram> = 4 (message, repeated),
+    }
     Exemplar {
         labels: Vec<Label> = 1 (message, repeated),
         value: f64 = 2 (double),

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use prost::Message;
+use prost::encoding::WireType::LengthDelimited;
 use raftduck_control::Problem;
 
 use super::histogram;
-use super::proto::{Histogram, Label, RequestV1, RequestV2, STALE_BITS, Sample, TimeSeries, TimeSeriesV2};
+use super::proto::{Histogram, Label, Points, RequestV1, RequestV2, STALE_BITS, Sample, TimeSeriesV2};
 use crate::batch::Batch;
-use crate::message::{self, Footprint};
+use crate::message::{self, Footprint, take_field};
 use crate::series::{MAX_LABELS, Series, label_set};
 use crate::tables::TIMES;
 
@@ -15,12 +16,14 @@ use crate::tables::TIMES;
 type Exemplar = (Result<String, String>, f64, i64);
 
 const NAME_AND_LABELS: usize = 1 + MAX_LABELS;
+const USUAL_LABELS: usize = 16;
 const NOT_UTF8: &str = "a label is not UTF-8";
+const MALFORMED: &str = "a label is not the expected protobuf message";
 
 pub(super) fn decode_v1(body: Bytes, batch: &mut Batch) -> Result<(), Problem> {
     for encoded in message::decode::<RequestV1>(body, &mut batch.budget)?.timeseries {
-        let Some(sent) = decode_series::<TimeSeries>(encoded, batch)? else { continue };
-        let series = || Series::new(pairs(&sent.labels)?.into_iter());
+        let Some(sent) = decode_series::<Points>(encoded.clone(), batch)? else { continue };
+        let series = || Series::new(labels_in(&encoded)?.into_iter());
         let exemplars = sent.exemplars.iter().map(|one| (text(pairs(&one.labels)), one.value, one.timestamp));
         push(batch, series, &sent.samples, &sent.histograms, exemplars)?;
     }
@@ -51,6 +54,32 @@ type Labels<'a> = Result<Vec<(&'a str, &'a str)>, &'static str>;
 fn pairs(labels: &[Label]) -> Labels<'_> {
     let pairs = labels.iter().map(|label| str::from_utf8(&label.name).ok().zip(str::from_utf8(&label.value).ok()));
     pairs.take(NAME_AND_LABELS + 1).collect::<Option<_>>().ok_or(NOT_UTF8)
+}
+
+/// The labels of an encoded `TimeSeries`.
+fn labels_in(mut series: &[u8]) -> Labels<'_> {
+    let mut labels = Vec::with_capacity(USUAL_LABELS);
+    while !series.is_empty() && labels.len() <= NAME_AND_LABELS {
+        match take_field(&mut series) {
+            Some((1, LengthDelimited, label)) => labels.push(name_and_value(label)?),
+            Some((1, ..)) | None => return Err(MALFORMED),
+            Some(_) => {}
+        }
+    }
+    Ok(labels)
+}
+
+fn name_and_value(mut label: &[u8]) -> Result<(&str, &str), &'static str> {
+    let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
+    while !label.is_empty() {
+        match take_field(&mut label) {
+            Some((1, LengthDelimited, text)) => name = text,
+            Some((2, LengthDelimited, text)) => value = text,
+            Some((1 | 2, ..)) | None => return Err(MALFORMED),
+            Some(_) => {}
+        }
+    }
+    str::from_utf8(name).ok().zip(str::from_utf8(value).ok()).ok_or(NOT_UTF8)
 }
 
 fn resolve<'a>(references: &[u32], symbols: &[Option<&'a str>]) -> Labels<'a> {
@@ -105,7 +134,7 @@ fn nanos(millis: i64) -> Result<i128, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::proto::{Exemplar, ExemplarV2};
+    use super::super::proto::{Exemplar, ExemplarV2, TimeSeries};
     use super::*;
     use crate::batch::Budget;
 
@@ -159,5 +188,24 @@ mod tests {
         decode_v1(request.encode_to_vec().into(), &mut batch).unwrap();
         assert_eq!(batch.lines("metric_samples"), ["up|{}|1970-01-01T00:00:00|0.0"]);
         assert_eq!(batch.rejected.count, 4);
+    }
+
+    #[test]
+    fn labels_are_read_as_prost_reads_them_whichever_byte_is_changed() {
+        let label = |name: &'static str, value: &'static str| Label { name: name.into(), value: value.into() };
+        let labels = vec![label("__name__", "up"), label("a", ""), label("", "ü"), label("b", "c")];
+        let whole = TimeSeries { labels, ..TimeSeries::default() }.encode_to_vec();
+        for (place, byte) in (0..whole.len()).flat_map(|place| (0..=u8::MAX).map(move |byte| (place, byte))) {
+            let mut changed = whole.clone();
+            changed[place] = byte;
+            // Such a series is rejected before its labels are read.
+            if Points::decode(&changed[..]).is_err() {
+                continue;
+            }
+            let decoded = TimeSeries::footprint(&changed, 0).and_then(|_| TimeSeries::decode(&changed[..]).ok());
+            let expected = decoded.as_ref().and_then(|series| pairs(&series.labels).ok());
+            let found = Points::footprint(&changed, 0).and_then(|_| labels_in(&changed).ok());
+            assert_eq!(found, expected, "{changed:?}");
+        }
     }
 }
