@@ -9,8 +9,26 @@ from workspace import PATIENCE, Workspace
 PROTECTED = f"{TABLE}; ALTER TABLE t ENABLE ROW LEVEL SECURITY"
 ARCHIVE = f"{TABLE}; CREATE TABLE u (id int PRIMARY KEY, v int)"
 COPY_ALL = "WITH i AS (INSERT INTO u SELECT * FROM t RETURNING id)"
+JOINED = """a: CREATE MATERIALIZED VIEW m WITH (large_table = 't') AS SELECT count(*) AS n, count(u.v) AS matched \
+    FROM t LEFT JOIN u USING (id)"""
 
 CASES = {
+    "a new view of a join gets the rows of an open transaction": f"""{ARCHIVE}
+        b: BEGIN; INSERT INTO u VALUES (1, 0)
+        {JOINED}
+        a: SELECT * FROM m -> (2, 0)
+        b: COMMIT
+        a: SELECT * FROM m -> (2, 1)""",
+    "a view joins the rows of two transactions that did not see each other": f"""{ARCHIVE}
+        {JOINED}
+        a: BEGIN; INSERT INTO u VALUES (3, 0)
+        b: INSERT INTO t VALUES (3, 30); INSERT INTO u VALUES (1, 0)
+        b: REFRESH MATERIALIZED VIEW m
+        b: SELECT * FROM m -> (3, 1)
+        a: COMMIT
+        b: SELECT * FROM m -> (3, 2)
+        b: REFRESH MATERIALIZED VIEW m
+        b: SELECT * FROM m -> (3, 2)""",
     "an uncommitted history protects its table": f"""a: {EXPIRING("t")}
         a: BEGIN
         {ROLLUP}
