@@ -3,9 +3,9 @@
 mod histograms;
 
 use self::histograms::Totals;
-use crate::answer::format_decimal;
 use crate::context::Context;
 use crate::error::Result;
+use crate::format::format_decimal;
 use crate::grid::Grid;
 use crate::groups::{Grouping, Groups, Steps, reduce_steps};
 use crate::labels::Labels;
@@ -91,7 +91,7 @@ struct Fold<T, F> {
 impl<T: Default + Send, F: Fn(&mut T, f64) + Send> Sink for Fold<T, F> {
     fn push(&mut self, series: Series, context: &mut Context) -> Result<()> {
         if let Histograms::Report(aggregation) = self.histograms {
-            context.annotations.check_floats(&series, aggregation);
+            context.annotations.check_floats(&series.histograms, aggregation);
         }
         let points = if let Histograms::Count = self.histograms { series.timeline() } else { (&series.points).into() };
         let (steps, memory) = self.groups.entry(&self.grouping.key(&series.labels))?;
@@ -169,7 +169,7 @@ pub(crate) fn quantile(
 ) -> Result<Matrix> {
     let mut groups = Groups::<Vec<&Series>>::new(&context.memory);
     for series in input.iter() {
-        context.annotations.check_floats(series, "quantile");
+        context.annotations.check_floats(&series.histograms, "quantile");
         groups.entry(&grouping.key(&series.labels))?.0.push(series);
     }
     let (mut output, mut values) = (Matrix::new(&context.memory), Vec::new());

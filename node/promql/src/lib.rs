@@ -5,11 +5,13 @@
 //! stages into a sink. Only sinks keep anything, so an aggregation needs memory for its groups and not for its input.
 
 mod aggregate;
+mod annotations;
 mod answer;
 mod context;
 mod distinct;
 mod error;
 mod evaluation;
+mod format;
 mod grid;
 mod groups;
 mod histogram;
@@ -34,9 +36,10 @@ mod syntax;
 mod top;
 mod window;
 
-pub use answer::{Answer, Value, format_float};
+pub use answer::{Answer, Value};
 pub use error::Error;
 pub use evaluation::Evaluation;
+pub use format::format_float;
 pub use grid::Times;
 pub use labels::{Labels, METRIC_NAME};
 pub use matcher::{MatchOp, Matcher};

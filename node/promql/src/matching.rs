@@ -1,6 +1,7 @@
 //! Operators between two vectors, which pair series by their labels at each step.
 
-use crate::context::{Annotations, Context};
+use crate::annotations::Annotations;
+use crate::context::Context;
 use crate::distinct::Distinct;
 use crate::error::{Error, Result};
 use crate::grid::Grid;

@@ -8,8 +8,8 @@ mod trim;
 use std::fmt;
 
 pub(crate) use self::total::Total;
-use crate::answer::format_with_exponent_outside;
 use crate::error::{Error, Result};
+use crate::format::format_with_exponent_outside;
 
 /// The finest schema of Prometheus. OTLP has finer ones.
 const MAX_SCHEMA: i32 = 8;

@@ -1,6 +1,6 @@
 //! Arithmetic and comparisons on two values.
 
-use crate::context::Annotations;
+use crate::annotations::Annotations;
 use crate::native::Histogram;
 use crate::series::Sample;
 

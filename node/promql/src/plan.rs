@@ -9,7 +9,8 @@ use promql_parser::parser::{Expr, SubqueryExpr, VectorSelector};
 
 use self::flow::{Flow, Pipelines};
 use crate::aggregate::{self, Histograms};
-use crate::context::{Annotations, Context};
+use crate::annotations::Annotations;
+use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::grid::{Grid, MAX_DURATION, Times};
 use crate::operator::Operator;

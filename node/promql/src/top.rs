@@ -5,9 +5,9 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 
 use crate::aggregate::Sink;
-use crate::answer::format_float;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::format::format_float;
 use crate::grid::Grid;
 use crate::groups::{Grouping, Groups, Steps};
 use crate::labels::Labels;
@@ -53,7 +53,7 @@ impl Top {
 
 impl Sink for Top {
     fn push(&mut self, series: Series, context: &mut Context) -> Result<()> {
-        context.annotations.check_floats(&series, if self.sign < 0.0 { "topk" } else { "bottomk" });
+        context.annotations.check_floats(&series.histograms, if self.sign < 0.0 { "topk" } else { "bottomk" });
         let (steps, memory) = self.groups.entry(&self.grouping.key(&series.labels))?;
         let labels = Arc::new(series.labels);
         let bytes = |labels: &Labels| size_of::<(Labels, usize, usize)>() + labels.heap_bytes();

@@ -1,7 +1,8 @@
 //! `sum` and `avg` of native histograms.
 
 use super::Sink;
-use crate::context::{Annotations, Context};
+use crate::annotations::Annotations;
+use crate::context::Context;
 use crate::error::Result;
 use crate::grid::Grid;
 use crate::groups::{Grouping, Groups, Steps};

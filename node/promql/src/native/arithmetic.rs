@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::{Counts, Histogram};
-use crate::context::Annotations;
+use crate::annotations::Annotations;
 
 impl Histogram {
     /// None if only one of them has custom buckets.

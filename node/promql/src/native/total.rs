@@ -1,7 +1,7 @@
 //! The sum or the mean of many histograms.
 
 use super::Histogram;
-use crate::context::Annotations;
+use crate::annotations::Annotations;
 use crate::math::rounding_error;
 
 /// A power of two, so that it costs no digits. No number of terms that can be read overflows with it.
