@@ -16,6 +16,8 @@ pub(crate) const LABELS_BYTES: usize = 64 << 10;
 
 /// The scales that Prometheus can read.
 pub(crate) const SCALES: RangeInclusive<i32> = -4..=8;
+/// The scale of histograms whose bounds are listed.
+pub(crate) const CUSTOM_BOUNDS: i32 = -53;
 
 pub(crate) struct Series<'a> {
     pub name: &'a str,
@@ -115,6 +117,27 @@ pub(crate) struct Histogram {
     pub negative: Buckets,
     pub custom_bounds: Vec<f64>,
     pub reset_hint: i32,
+}
+
+impl Histogram {
+    /// Once stored, an invalid one would fail each query that selects its series.
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
+        let (bounds, is_custom) = (&self.custom_bounds, self.scale == CUSTOM_BOUNDS);
+        let is_bounded = |index: &i32| usize::try_from(*index).is_ok_and(|index| index <= bounds.len());
+        let has_others = !self.negative.indexes.is_empty() || self.zero_count != 0.0;
+        let counts = self.positive.counts.iter().chain(&self.negative.counts);
+        if counts.chain(&self.count).chain([&self.zero_count]).any(|count| *count < 0.0) {
+            Err("a histogram has a negative count")
+        } else if self.zero_threshold.is_nan() || self.zero_threshold < 0.0 {
+            Err("a histogram's zero threshold is negative or NaN")
+        } else if is_custom && (!bounds.is_sorted_by(|a, b| a < b) || bounds.iter().any(|bound| bound.is_nan())) {
+            Err("a histogram's custom bounds do not ascend")
+        } else if is_custom && (has_others || !self.positive.indexes.iter().all(is_bounded)) {
+            Err("a histogram has a bucket outside of its custom bounds")
+        } else {
+            Ok(())
+        }
+    }
 }
 
 /// The bucket with index `i` ends at `2^(i / 2^scale)`. Indexes ascend.

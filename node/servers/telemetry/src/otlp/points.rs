@@ -223,6 +223,7 @@ impl Point<'_> {
                 reset_hint: if self.is_delta { GAUGE_HINT } else { 0 },
             }
         };
+        histogram.check().map_err(invalid)?;
         series(self.name, &self.labels, None)?
             .push_histogram(self.batch, self.nanos, &histogram)
             .map_err(Failure::Request)

@@ -134,6 +134,7 @@ fn metrics_become_the_series_of_prometheus() {
         ]}},
         {"name": "e", "exponentialHistogram": {"dataPoints": [
             {"timeUnixNano": 1, "count": 3, "scale": 20, "positive": {"offset": -1, "bucketCounts": [1, 0, 2]}},
+            {"timeUnixNano": 1, "zeroThreshold": "NaN"},
         ]}},
     ]);
     let resource =
@@ -155,7 +156,7 @@ fn metrics_become_the_series_of_prometheus() {
             r#"e|{"instance":"i","job":"s"}|3.0||20|0.0|0.0|[0, 2]|[1.0, 2.0]|[]|[]|[]|0"#,
         ]
     );
-    assert_eq!(batch.rejected.count, 2);
+    assert_eq!(batch.rejected.count, 3);
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Converts native histograms between the spans and deltas of the protocol, and the indexes and counts of the table.
 
 use super::proto::{self, BucketSpan, STALE_BITS};
-use crate::series::{Buckets, Histogram, SCALES};
+use crate::series::{Buckets, CUSTOM_BOUNDS, Histogram, SCALES};
 
-/// The schema of histograms whose bounds are listed.
-const CUSTOM_BOUNDS: i32 = -53;
+/// Prometheus accepts schemas up to this one. Those beyond [`SCALES`] are reduced when they are read.
+const FINEST_SCHEMA: i32 = 52;
 /// The hint that the counter was not reset since the previous sample.
 const NOT_RESET: i32 = 2;
 
@@ -12,7 +12,7 @@ pub(super) fn decode(sent: &proto::Histogram) -> Result<Histogram, &'static str>
     if sent.sum.to_bits() == STALE_BITS {
         return Ok(Histogram::default());
     }
-    if !SCALES.contains(&sent.schema) && sent.schema != CUSTOM_BOUNDS {
+    if !(*SCALES.start()..=FINEST_SCHEMA).contains(&sent.schema) && sent.schema != CUSTOM_BOUNDS {
         return Err("a histogram's schema is unknown");
     }
     let invalid = "a histogram's spans do not match its buckets, or a count is negative";
@@ -27,6 +27,7 @@ pub(super) fn decode(sent: &proto::Histogram) -> Result<Histogram, &'static str>
         custom_bounds: sent.custom_values.clone(),
         reset_hint: sent.reset_hint,
     };
+    histogram.check()?;
     // Observed NaNs are in no bucket, and the counts of float histograms are rounded.
     if let Some(count) = sent.count_int.filter(|count| !sent.sum.is_nan() && *count < 1 << f64::MANTISSA_DIGITS) {
         let in_buckets: f64 = histogram.positive.counts.iter().chain(&histogram.negative.counts).sum();
@@ -113,6 +114,35 @@ mod tests {
         assert_eq!(spans(&stored, 1), (halved, vec![5.0, 1.0, 5.0]));
         assert_eq!(buckets(&sent, &[2, 1], &[]), None);
         assert_eq!(buckets(&sent, &[2, -3, 1, 1], &[]), None);
+    }
+
+    #[test]
+    fn only_what_queries_can_read_is_accepted() {
+        let two_buckets = |schema: i32, bounds: &[f64]| proto::Histogram {
+            count_float: Some(3.0),
+            schema,
+            positive_spans: vec![BucketSpan { offset: 0, length: 2 }],
+            positive_counts: vec![1.0, 2.0],
+            custom_values: bounds.to_vec(),
+            ..proto::Histogram::default()
+        };
+        for sent in [two_buckets(-4, &[]), two_buckets(FINEST_SCHEMA, &[]), two_buckets(CUSTOM_BOUNDS, &[1.0])] {
+            assert_eq!(decode(&sent).map(|stored| stored.scale), Ok(sent.schema));
+        }
+        let invalid = [
+            two_buckets(-5, &[]),
+            two_buckets(FINEST_SCHEMA + 1, &[]),
+            two_buckets(CUSTOM_BOUNDS, &[]),
+            two_buckets(CUSTOM_BOUNDS, &[1.0, 1.0]),
+            two_buckets(CUSTOM_BOUNDS, &[f64::NAN]),
+            proto::Histogram { zero_count_float: Some(1.0), ..two_buckets(CUSTOM_BOUNDS, &[1.0]) },
+            proto::Histogram { zero_threshold: -1.0, ..two_buckets(0, &[]) },
+            proto::Histogram { zero_threshold: f64::NAN, ..two_buckets(0, &[]) },
+            proto::Histogram { positive_counts: vec![-1.0, 4.0], ..two_buckets(0, &[]) },
+        ];
+        for (case, sent) in invalid.iter().enumerate() {
+            assert!(decode(sent).is_err(), "{case}");
+        }
     }
 
     #[test]
