@@ -89,7 +89,7 @@ pub(crate) fn estimated_as_stored(mut query: Query, view: MaterializedView<'_>) 
         own.from = from;
     }
     let names = view.view.columns.iter().map(|column| column.name.clone()).collect();
-    select(vec![Expr::new(Star::default())], subquery(query, "", names)).into()
+    select(vec![Expr::new(Star::default())], subquery(query, "estimated", names)).into()
 }
 
 fn use_sketches(part: &mut impl Visit) {

@@ -151,6 +151,25 @@ def test_no_error_quotes_a_hidden_column(cluster, new_user):
             assert "hidden" not in str(refusal.value) and "need SELECT" in str(refusal.value)
 
 
+def test_a_materialized_view_keeps_its_columns_and_estimates(cluster, new_user):
+    ann = new_user("ann")
+    for statement in [
+        "CREATE TABLE calls (who text, took int)",
+        "INSERT INTO calls VALUES ('ann', 1), ('bob', 2)",
+        "CREATE MATERIALIZED VIEW all_calls AS FROM calls",
+        "CREATE MATERIALIZED VIEW call_times (mid, n) AS SELECT approx_quantile(took, 0.5), count(*) FROM calls",
+        "ALTER TABLE calls ADD COLUMN secret text DEFAULT 'hidden'",
+        "ALTER TABLE calls ENABLE ROW LEVEL SECURITY",
+        "CREATE POLICY own ON calls USING (who = current_user)",
+        "GRANT SELECT ON all_calls TO ann",
+        "GRANT SELECT (mid) ON call_times TO ann",
+    ]:
+        cluster.sql(statement)
+    assert ann.postgres("FROM all_calls") == [("ann", 1)]
+    assert ann.postgres("SELECT mid FROM call_times") == [(1,)]
+    pytest.raises(Denied, ann.postgres, "SELECT n FROM call_times")
+
+
 def test_a_dump_does_not_leave_rows_out(cluster, tmp_path):
     options = f"--url=http://127.0.0.1:{cluster.port}", "--token=token-of-a-line"
     pytest.raises(AssertionError, call, RAFTDUCK, "dump", tmp_path, *options).match("policies would leave rows out")

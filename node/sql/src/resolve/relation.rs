@@ -12,7 +12,7 @@ use raftduck_model::catalog::{
 use super::expression::session_keyword;
 use super::guard::{Guarded, items_without};
 use super::{Environment, Resolver, Scope, changes, storage_path, view_path};
-use crate::ast::{self, BaseTable, Call, Expr, Query, Select, Star, TableKind, TableRef};
+use crate::ast::{self, BaseTable, Call, Expr, Query, Select, Star, TableKind, TableRef, Visit};
 use crate::check::CheckError;
 use crate::materialized;
 use crate::node::{limit, select, statement, subquery};
@@ -146,7 +146,7 @@ impl<'a, E: Environment> Resolver<'a, E> {
         if denied.is_empty() {
             aliases.extend(view.aliases.iter().skip(aliases.len()).cloned());
         } else {
-            query = select(items_without(&columns, &denied), subquery(query, "", view.aliases.clone())).into();
+            query = select(items_without(&columns, &denied), subquery(query, "named", view.aliases.clone())).into();
             self.scope.guarded.push(Guarded::new(node, name, denied)?);
         }
         node.kind = subquery(query, "", aliases).kind;
@@ -190,7 +190,7 @@ impl<'a, E: Environment> Resolver<'a, E> {
     /// The query for the rows of a materialized view, whose names are looked up in `path`.
     fn materialized(&mut self, view: MaterializedView<'a>, path: SearchPath) -> Result<Query, E::Error> {
         if let Some(query) = self.filtered(view, &path)? {
-            return Ok(estimated_as_stored(query, view));
+            return Ok(with_own_columns(estimated_as_stored(query, view), view.view));
         }
         let (object, sql) =
             (view.object, materialized::query(view, self.catalog, self.environment.coverage(view.object.id))?);
@@ -269,6 +269,15 @@ fn keeps_all_rows(query: &Query) -> bool {
             && filters.iter().all(|filter| filter.is_none())
             && select.items.iter().all(|item| item.is_column() || item.is_star())
     })
+}
+
+/// Leaves out the columns that a `*` has gained since a materialized view was created. Its readers have no right to those.
+fn with_own_columns(query: Query, view: &View) -> Query {
+    if query.as_select().is_some_and(|own| !own.items.has_outside_subqueries(Expr::is_star)) {
+        return query;
+    }
+    let columns = Vec::from_iter(view.columns.iter().map(|column| &column.name));
+    select(items_without(&columns, &[]), subquery(query, "named", view.aliases.clone())).into()
 }
 
 /// No predicate moves below an OFFSET. There it could fail on a row that the view leaves out, and quote it.
