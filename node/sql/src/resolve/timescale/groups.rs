@@ -1,8 +1,8 @@
 //! Splits a query with `time_bucket_gapfill` into its groups, and the rest, which reads them with their gaps filled.
 
-use super::relations::relation_names;
+use super::relations::names_within;
 use super::{Builtin, Relations, arguments, given, invalid, is_fill, is_gapfill, without_casts};
-use crate::ast::{Expr, ExprKind, GroupMode, LambdaSyntax, LiteralKind, Select, Visit};
+use crate::ast::{Expr, ExprKind, GroupMode, LambdaSyntax, LiteralKind, NodeMut, Select, Visit};
 use crate::check::CheckError;
 use crate::node::{function, integer, qualified_reference};
 use crate::reduce::AGGREGATES;
@@ -157,22 +157,38 @@ impl<'a> Groups<'a> {
                 return Err(CheckError::Invalid(why, node.location.offset()));
             }
         }
-        let inner = if node.is_subquery() { relation_names(node) } else { Vec::new() };
         match &mut node.kind {
             ExprKind::Lambda(lambda) if lambda.syntax != LambdaSyntax::Arrow => {
                 self.names.extend(lambda.left.exprs().filter_map(Expr::unqualified_name).map(str::to_owned));
             }
             // An unqualified name may be a column of the subquery, so the filled rows have keys under their own names too.
-            ExprKind::Subquery(subquery) => subquery.statement.visit_exprs(|part| {
-                if self.relations.qualify(part, &inner)
+            ExprKind::Subquery(subquery) => {
+                for root in subquery.statement.roots_mut() {
+                    self.lift_qualified_keys(root, &[]);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The same for a part of a subquery, in which the `inner` relations hide those of the groups.
+    fn lift_qualified_keys(&self, mut node: NodeMut<'_>, inner: &[String]) {
+        let mut within = None;
+        match &mut node {
+            NodeMut::Query(query) => within = Some(names_within(query, inner)),
+            NodeMut::Table(_) => {}
+            NodeMut::Expr(part) => {
+                if self.relations.qualify(part, inner)
                     && let Some(key) = self.key(part)
                 {
                     part.kind = key.kind;
                 }
-            }),
-            _ => {}
+            }
         }
-        Ok(())
+        for child in node.into_children() {
+            self.lift_qualified_keys(child, within.as_deref().unwrap_or(inner));
+        }
     }
 
     fn fill(&mut self, call: &Expr) -> Result<Fill, CheckError> {

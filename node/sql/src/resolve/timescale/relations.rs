@@ -2,7 +2,7 @@
 
 use raftduck_model::ColumnType;
 
-use crate::ast::{Expr, ExprKind, Field, LiteralKind, TableRef, Visit};
+use crate::ast::{Expr, ExprKind, Field, LiteralKind, Node, Query, TableRef, Visit};
 use crate::resolve::expression::session_keyword;
 use crate::resolve::{Environment, Resolver};
 
@@ -94,8 +94,22 @@ impl Relations {
 }
 
 /// The names of the relations in the subqueries of a value.
-pub(super) fn relation_names(value: &Expr) -> Vec<String> {
+fn relation_names(value: &Expr) -> Vec<String> {
     value.relations().map(|relation| relation.exposed_name().to_owned()).collect()
+}
+
+/// The names that may qualify a column in a query's own clauses: the `outer` ones, and those of its relations.
+pub(super) fn names_within(query: &Query, outer: &[String]) -> Vec<String> {
+    let (mut names, mut left) = (outer.to_vec(), vec![Node::Query(query)]);
+    while let Some(node) = left.pop() {
+        if let Node::Table(relation) = node {
+            names.push(relation.exposed_name().to_owned());
+        }
+        // The ORDER BY of a UNION sees the relations of its sides.
+        let has_sides = matches!(node, Node::Query(Query::SetOperation(_)));
+        left.extend(node.children().into_iter().filter(|child| has_sides || matches!(child, Node::Table(_))));
+    }
+    names
 }
 
 /// Whether a value is known to be an interval, a time or a time zone.
