@@ -57,6 +57,12 @@ def test_query_processes_on_workers_aggregate(session, value):
         session.execute("DROP MATERIALIZED VIEW counts")
 
 
+def test_the_definition_of_a_view_has_the_names_of_its_columns(session):
+    session.execute('CREATE TEMP VIEW swapped (b, "A a") AS SELECT 1 AS a, 2 AS b, 3 AS c')
+    (definition,) = session.execute("SELECT pg_get_viewdef('swapped')").fetchone()
+    assert [column.name for column in session.execute(definition).description] == ["b", "A a", "c"]
+
+
 def test_a_rollup_by_a_field_is_incremental_and_keeps_its_text(session):
     query = "SELECT doc ->> 'plan' AS plan, count(*), avg(took) FROM e WHERE doc @> '{}' GROUP BY 1"
     session.execute(f"CREATE MATERIALIZED VIEW by_plan AS {query}")

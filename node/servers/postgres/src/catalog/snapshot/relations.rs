@@ -3,6 +3,7 @@
 use pgwire::api::Type;
 use raftduck_model::access::{Class, Securable};
 use raftduck_model::catalog::{Definition, Object, ObjectKind, QualifiedName};
+use raftduck_model::ident::quote;
 use raftduck_model::table::ConstraintKind;
 use raftduck_model::{Column, Table};
 use raftduck_postgres_codec::types;
@@ -29,6 +30,8 @@ pub(super) struct Relation<'a> {
     comment: Option<&'a str>,
     table: Option<&'a Table>,
     query: Option<&'a str>,
+    /// The names that a view gives its query's first columns.
+    aliases: &'a [String],
     is_invoker: bool,
 }
 
@@ -60,6 +63,7 @@ impl<'a> Relation<'a> {
             comment: None,
             table: None,
             query: None,
+            aliases: &[],
             is_invoker: false,
         }
     }
@@ -128,6 +132,7 @@ impl Snapshot<'_> {
             comment: object.comment.as_deref(),
             // Only the translation has the schemas of its names.
             query: view.map(|view| view.original.as_ref().filter(|_| self.has_path).unwrap_or(&view.sql).as_str()),
+            aliases: view.map(|view| view.aliases.as_slice()).unwrap_or_default(),
             is_invoker: view.is_some_and(|view| view.is_invoker),
             ..relation
         })
@@ -136,6 +141,7 @@ impl Snapshot<'_> {
     pub(super) fn relation_row(&self, relation: &Relation<'_>) -> Value {
         let Relation { name, table, is_visible, .. } = relation;
         let constraints: Vec<_> = table.iter().flat_map(|table| listed(table)).collect();
+        let definition = relation.query.map(|sql| self.view_definition(sql, relation.aliases));
         let row = json!({
             "id": relation.oid, "name": name.name, "schema_id": self.schema_oid(&name.schema),
             "schema_name": self.shown(&name.schema), "kind": relation.kind, "width": relation.attributes.len(),
@@ -144,7 +150,7 @@ impl Snapshot<'_> {
             "has_references": constraints.iter().any(|it| matches!(it.constraint.kind, ConstraintKind::ForeignKey(_))),
             "is_temporary": name.schema.is_temporary(), "is_visible": is_visible, "is_invoker": relation.is_invoker,
             "is_listed": *is_visible && (!name.schema.is_main() || self.lists_main()),
-            "regclass": self.shortest(name, *is_visible), "definition": relation.query.map(|sql| self.view_definition(sql)),
+            "regclass": self.shortest(name, *is_visible), "definition": definition,
         });
         self.with_acl(&relation.securable, row)
     }
@@ -175,9 +181,14 @@ impl Snapshot<'_> {
         rows.collect()
     }
 
-    /// A view's query as PostgreSQL writes it. pg_dump cuts its last character off.
-    fn view_definition(&self, sql: &str) -> String {
-        self.with_shown_schemas(sql) + ";"
+    /// A view's query as PostgreSQL writes it. pg_dump cuts its last character off, and takes the columns' names from it.
+    fn view_definition(&self, sql: &str, aliases: &[String]) -> String {
+        let query = self.with_shown_schemas(sql);
+        if aliases.is_empty() {
+            return query + ";";
+        }
+        let names = Vec::from_iter(aliases.iter().map(|name| quote(name))).join(", ");
+        format!("SELECT * FROM ({query}\n) AS named({names});")
     }
 
     pub(super) fn with_shown_schemas(&self, sql: &str) -> String {
