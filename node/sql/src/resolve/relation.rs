@@ -239,9 +239,11 @@ impl<'a, E: Environment> Resolver<'a, E> {
         let before =
             (self.tables.clone(), self.incremental_views.clone(), self.lateral_views.clone(), self.hidden_names);
         let (filtered_tables, is_tried) = (self.filtered_tables, must_run || may_run || !path.rights.is_admin());
-        let query = is_tried
-            .then(|| self.within(view.object, name, path.clone(), |it| it.resolved(&view.view.sql)))
-            .transpose()?;
+        let own_query = |it: &mut Self| {
+            it.scope.incremental = view.incremental();
+            it.resolved(&view.view.sql)
+        };
+        let query = is_tried.then(|| self.within(view.object, name, path.clone(), own_query)).transpose()?;
         self.readers.pop();
         if must_run || self.filtered_tables > filtered_tables {
             return Ok(query);
