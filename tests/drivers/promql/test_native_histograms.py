@@ -68,4 +68,4 @@ def test_histograms_equal_prometheus(apis: list[Api], query: str, first: int) ->
         results = (api.data(path, query=query, **times)["result"] for api in apis)
         found, expected = (leaves(sorted(result, key=lambda one: one["metric"].get("pod", ""))) for result in results)
         assert expected
-        assert found == pytest.approx(expected, rel=1e-12)
+        assert found == [leaf if isinstance(leaf, str) else pytest.approx(leaf, rel=1e-12) for leaf in expected]
