@@ -302,6 +302,31 @@ async fn check_volume(name: &str, level: u32) {
     client.ddl("UNDROP TABLE new").await.unwrap();
 }
 
+#[tokio::test]
+async fn views_that_level_9_cannot_read_wait_for_level_10() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("volume");
+    volume::unpack(&fixture("level-9").join("volume"), &data).unwrap();
+    let cluster = Cluster::reopen(&data, PARTITIONS).await.unwrap();
+    let client = cluster.retrying_client().unwrap();
+    client.ddl("CREATE TABLE calls (t INTEGER, ms DOUBLE)").await.unwrap();
+    let views = [
+        "VIEW up AS FROM promql('up')",
+        "VIEW filled AS SELECT time_bucket_gapfill(10, t, 0, 30), locf(max(ms)) FROM calls GROUP BY 1",
+        "VIEW spread AS SELECT percentile_agg(ms) FROM calls",
+        "MATERIALIZED VIEW p95 WITH (refresh = 'incremental') AS SELECT approx_quantile(ms, 0.95) FROM calls",
+        "MATERIALIZED VIEW pairs WITH (refresh = 'incremental') AS SELECT count(*) FROM calls JOIN many ON t = n",
+    ];
+    let create = async |view| client.statement::<Value>(&SqlRequest::new(format!("CREATE {view}")), None).await;
+    for view in views {
+        assert!(create(view).await.is_err(), "{view}");
+    }
+    cluster.finalise().await.unwrap();
+    for view in views {
+        create(view).await.expect(view);
+    }
+}
+
 /// For an earlier release, set `RAFTDUCK_BIN` to its program and `FIXTURE` to its commit.
 #[tokio::test]
 #[ignore = "writes the fixture: run it by name when a release raises the level, and commit the directory for ever"]
