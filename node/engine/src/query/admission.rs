@@ -12,6 +12,7 @@ use raftduck_duckdb::running::{EndReason, Query};
 use raftduck_duckdb::{QueryError, QueuePause};
 use raftduck_model::limits;
 use tokio::sync::OwnedMutexGuard;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout_at};
 
 use super::attempt::Attempt;
@@ -20,7 +21,7 @@ use super::host::Host;
 use super::spec::QuerySpec;
 use super::status::{Listing, QueryWait};
 use super::{Message, ResultInfo, copy};
-use crate::store::memory_limit::INTERVAL;
+use crate::store::memory_limit::{INTERVAL, Loan};
 use crate::store::options::StoreOptions;
 use crate::store::shared::Shared;
 
@@ -43,6 +44,9 @@ enum Grant {
     Frugal,
 }
 
+/// What a query holds while it runs alone.
+type Turn = (OwnedMutexGuard<()>, QueuePause, Option<Loan>);
+
 /// The state of a query across its attempts.
 pub(super) struct Admission {
     store: Weak<dyn Host>,
@@ -61,7 +65,7 @@ pub(super) struct Admission {
     /// How long it has waited for slots and memory.
     queued: Duration,
     source: Source,
-    alone: Option<(OwnedMutexGuard<()>, QueuePause)>,
+    alone: Option<Turn>,
     pub listing: Listing,
 }
 
@@ -216,7 +220,7 @@ impl Admission {
 
 /// Waits until other queries hold little memory, and keeps new ones from taking it. Those that arrived later give way if
 /// they can run again, and the others are waited for. So the oldest query always gets its turn.
-async fn wait_for_memory(store: &dyn Host, arrived: Instant) -> (OwnedMutexGuard<()>, QueuePause) {
+async fn wait_for_memory(store: &dyn Host, arrived: Instant) -> Turn {
     let (shared, slots) = (store.shared(), store.slots());
     // The last measurement may include the failed attempt.
     sleep(2 * INTERVAL).await;
@@ -224,7 +228,8 @@ async fn wait_for_memory(store: &dyn Host, arrived: Instant) -> (OwnedMutexGuard
         let alone = (Arc::clone(&slots.alone).lock_owned().await, slots.lanes.regular.pause());
         loop {
             if is_memory_free(shared).await {
-                return alone;
+                let shared = Arc::clone(shared);
+                return (alone.0, alone.1, spawn_blocking(move || shared.lend_memory()).await.ok());
             }
             if !shared.running.interrupt_younger_than(arrived) {
                 break;

@@ -1,5 +1,6 @@
 //! DuckDB's present limits of memory and spill. [`super::memory_watch`] changes them.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -18,7 +19,12 @@ pub(crate) struct MemoryLimit {
     pub(super) query_bytes: AtomicU64,
     /// The number of transactions and checkpoints that are being written.
     pub(super) writers: AtomicUsize,
+    /// Each [`Loan`] has a reference to this.
+    pub(super) loans: Arc<()>,
 }
+
+/// While one exists, the limit is as high as the machine allows, whatever queries were last measured to hold.
+pub(crate) struct Loan(#[expect(dead_code, reason = "it is only counted")] pub(super) Arc<()>);
 
 pub(super) struct State {
     pub(super) connection: Connection,
@@ -51,7 +57,12 @@ impl MemoryLimit {
     pub(crate) fn new(connection: Connection, options: &StoreOptions) -> Self {
         let (bytes, spill_bytes) = (options.memory_bytes, options.assured_spill_bytes());
         let state = State { connection, bytes, set_bytes: bytes, has_trimmed: false, spill_bytes };
-        Self { state: Mutex::new(state), query_bytes: AtomicU64::new(0), writers: AtomicUsize::new(0) }
+        Self {
+            state: Mutex::new(state),
+            query_bytes: AtomicU64::new(0),
+            writers: AtomicUsize::new(0),
+            loans: Arc::default(),
+        }
     }
 
     pub(crate) fn current_bytes(&self) -> u64 {

@@ -11,7 +11,7 @@ use raftduck_duckdb::Fault;
 use raftduck_duckdb::resources::Machine;
 
 use crate::store::memory::{MemoryUsage, memory_usage};
-use crate::store::memory_limit::{INTERVAL, State};
+use crate::store::memory_limit::{INTERVAL, Loan, State};
 use crate::store::options::StoreOptions;
 use crate::store::shared::Shared;
 
@@ -31,6 +31,15 @@ impl Shared {
         self.memory.writers.fetch_add(1, Relaxed);
         self.follow_writers();
         Reserve(self)
+    }
+
+    /// Raises the limit at once. A query that allocates fast reaches it between two measurements.
+    pub(crate) fn lend_memory(&self) -> Loan {
+        let (loan, mut state) = (Loan(Arc::clone(&self.memory.loans)), self.memory.state.lock());
+        let raised = next_limit(&self.options, state.bytes, MemoryUsage::default(), true, Machine::current());
+        state.bytes = state.bytes.max(raised);
+        self.enforce_limit(&mut state);
+        loan
     }
 
     /// Whether a query has much memory, and has run for so long that it will probably not end soon.
@@ -68,7 +77,8 @@ impl Shared {
         // Less than this is not worth a reserve, and may be no query's at all.
         let held = Some(usage.operators()).filter(|held| *held > self.options.memory_bytes / 8).unwrap_or_default();
         self.memory.query_bytes.store(held, Relaxed);
-        let next = next_limit(&self.options, state.bytes, usage, Machine::current());
+        let is_lent = Arc::strong_count(&self.memory.loans) > 1;
+        let next = next_limit(&self.options, state.bytes, usage, is_lent, Machine::current());
         // What earlier queries have freed seems taken until the allocator returns it, which setting any limit makes it do.
         if next < state.bytes && held > 0 && !std::mem::replace(&mut state.has_trimmed, true) {
             let bytes = state.set_bytes;
@@ -113,11 +123,11 @@ pub(crate) fn watch(shared: &Weak<Shared>) {
     }
 }
 
-fn next_limit(options: &StoreOptions, limit: u64, usage: MemoryUsage, machine: Machine) -> u64 {
+fn next_limit(options: &StoreOptions, limit: u64, usage: MemoryUsage, is_lent: bool, machine: Machine) -> u64 {
     let (least, most) = (options.memory_bytes, options.max_memory_bytes);
     // Operators decide early whether they spill, so the limit has to rise long before they reach it.
     let threshold = if limit > least { least / 8 } else { least / 4 };
-    if most <= least || usage.operators() < threshold {
+    if most <= least || usage.operators() < threshold && !is_lent {
         return least;
     }
     // The rest of the process grows too, and so does what DuckDB does not count.
@@ -140,7 +150,7 @@ mod tests {
             let options = StoreOptions::new(machine.engine_bytes(), 2, PathBuf::new(), Arc::new(|_| {}));
             let options = StoreOptions { max_memory_bytes: machine.max_engine_bytes(), available_memory, ..options };
             let usage = MemoryUsage { total: total << 20, held: operators << 20, ..MemoryUsage::default() };
-            next_limit(&options, limit << 20, usage, machine) >> 20
+            next_limit(&options, limit << 20, usage, false, machine) >> 20
         };
         let (idle, busy, full, unknown) = (|| Some(3_000 << 20), || Some(1_500 << 20), || Some(0), || None);
         assert_eq!(next(idle, 1_024, 200, 1_024), 1_024, "a full cache is no reason");

@@ -71,12 +71,14 @@ async fn queries_that_fit_only_one_at_a_time_all_have_their_result() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lone_query_borrows_free_memory() {
-    for (max_mib, fits) in [(96, false), (1_024, true)] {
+    // It takes its memory in one piece, so no measurement sees it coming.
+    let sudden = "SELECT strlen(max(repeat('x', range))) FROM range(120000000, 120000001)";
+    for (max_mib, sql, fits) in [(96, LARGE, false), (1_024, LARGE, true), (96, sudden, false), (1_024, sudden, true)] {
         let (_folder, store) = fresh_with(|options| {
             (options.memory_bytes, options.max_memory_bytes) = (96 << 20, max_mib << 20);
             options.available_memory = || None;
         });
-        assert_eq!(only_value(store.query(spec(LARGE, &[])).await.unwrap()).await.is_ok(), fits, "{max_mib}");
+        assert_eq!(only_value(store.query(spec(sql, &[])).await.unwrap()).await.is_ok(), fits, "{max_mib}: {sql}");
     }
 }
 
