@@ -92,6 +92,17 @@ pub fn query(view: MaterializedView<'_>, catalog: &Catalog, coverage: Option<&Co
     Ok(incremental.merge.replace(view.key(), &format!("({})", parts.join(" UNION ALL "))))
 }
 
+/// The query for a view's rows that reads its tables by their own names, to which grants and policies apply.
+pub(crate) fn over_tables(key: &str, incremental: &Incremental) -> String {
+    let mut partial = incremental.partial.clone();
+    for (place, (table, columns)) in incremental.inputs().enumerate() {
+        let columns = Vec::from_iter(columns.iter().map(|(name, _)| quote(name)));
+        let columns = if columns.is_empty() { "1".to_owned() } else { columns.join(", ") };
+        partial = partial.replace(&input_name(key, place), &format!("(SELECT {columns} FROM {})", table.sql()));
+    }
+    incremental.merge.replace(key, &format!("({partial})"))
+}
+
 /// The query for the partial result of some rows of each of [`Incremental::inputs`]. `key` is the view's.
 pub fn partial(key: &str, incremental: &Incremental, inputs: &[Rows<'_>]) -> String {
     with_inputs(&incremental.partial, key, incremental, inputs, &[])

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use raftduck_model::access::Rights;
-use raftduck_model::catalog::{Catalog, Incremental, Object, ObjectKind, QualifiedName, SearchPath};
+use raftduck_model::catalog::{Catalog, Object, ObjectKind, QualifiedName, SearchPath};
 use raftduck_model::{ObjectId, Table, TableId, json_depth};
 
 use crate::ast::{Expr, Location, NodeMut, Query, Select, TableKind, TableRef, Visit};
@@ -202,8 +202,6 @@ struct Scope<'a> {
     path: SearchPath,
     /// The view or macro whose text has the current node.
     within: Option<&'a Object>,
-    /// The incremental view whose own query this is.
-    incremental: Option<&'a Incremental>,
     /// Whether the current node is in a join or an expression, where a subquery can see the columns around it.
     is_lateral: bool,
     /// The number of [`Resolver::clauses`] outside of the view or macro.

@@ -1,12 +1,11 @@
 //! The functions for mergeable sketches. They are macros that each DuckDB of ours has (`duckdb/src/sketches.sql`).
 
 use raftduck_model::Feature;
-use raftduck_model::catalog::MaterializedView;
 use raftduck_model::meta::Meta;
 
-use crate::ast::{Call, Expr, ExprKind, Function, LiteralKind, Op, Query, Star, Visit};
+use crate::ast::{Call, Expr, ExprKind, Function, LiteralKind, Op, Visit};
 use crate::functions::listed::{is_list, items};
-use crate::node::{cast, constant, function, integer, operator, select, subquery, with_arguments};
+use crate::node::{cast, constant, function, integer, operator, with_arguments};
 use crate::tree::Tree;
 
 const AGGREGATES: [&str; 3] = ["hyperloglog", "percentile_agg", "rollup"];
@@ -73,23 +72,6 @@ pub(crate) fn replace_approximations(tree: &mut Tree, catalog: &Meta) {
     if catalog.has(Feature::Sketches) {
         use_sketches(tree);
     }
-}
-
-/// Gives a view's own query, which runs under row policies, the same estimates as the view's stored rows.
-pub(crate) fn estimated_as_stored(mut query: Query, view: MaterializedView<'_>) -> Query {
-    // Views of earlier releases keep DuckDB's estimates.
-    let has_sketches = |partial: &str| AGGREGATES.iter().any(|name| partial.contains(&format!("{name}(")));
-    if !view.incremental().is_some_and(|stored| has_sketches(&stored.partial)) {
-        return query;
-    }
-    if let Query::Select(own) = &mut query {
-        // The conditions of the policies are in there.
-        let from = std::mem::take(&mut own.from);
-        use_sketches(&mut **own);
-        own.from = from;
-    }
-    let names = view.view.columns.iter().map(|column| column.name.clone()).collect();
-    select(vec![Expr::new(Star::default())], subquery(query, "estimated", names)).into()
 }
 
 fn use_sketches(part: &mut impl Visit) {

@@ -170,7 +170,7 @@ def test_a_materialized_view_keeps_its_columns_and_estimates(cluster, new_user):
     pytest.raises(Denied, ann.postgres, "SELECT n FROM call_times")
 
 
-def test_later_columns_do_not_change_an_incremental_view_under_a_policy(cluster, new_user):
+def test_later_columns_and_macros_do_not_change_an_incremental_view_under_a_policy(cluster, new_user):
     ann = new_user("ann")
     for statement in [
         "CREATE TABLE visits (who text, site int, took int)",
@@ -180,16 +180,23 @@ def test_later_columns_do_not_change_an_incremental_view_under_a_policy(cluster,
         "CREATE MATERIALIZED VIEW by_place (a, b, c, d) AS SELECT visits.*, town FROM visits JOIN sites USING (site)",
         "CREATE MATERIALIZED VIEW by_town AS SELECT town, max(took) FROM visits JOIN sites USING (site) GROUP BY town",
         "CREATE MATERIALIZED VIEW by_alias AS SELECT upper(who) AS town, count(*) FROM visits GROUP BY town",
+        "CREATE MATERIALIZED VIEW by_none AS SELECT took, count(*) FROM visits, sites GROUP BY took",
+        "CREATE MACRO masked(x) AS 0 * x",
+        "CREATE MATERIALIZED VIEW by_macro AS SELECT masked(took) FROM visits",
+        "CREATE OR REPLACE MACRO masked(x) AS x",
         "ALTER TABLE visits ADD COLUMN town text DEFAULT 'hidden'",
+        "ALTER TABLE visits RENAME took TO lasted CASCADE",
         "ALTER TABLE sites ADD COLUMN took int DEFAULT 99",
         "ALTER TABLE visits ENABLE ROW LEVEL SECURITY",
         "CREATE POLICY own ON visits USING (who = current_user)",
-        "GRANT SELECT ON by_place, by_town, by_alias TO ann",
+        "GRANT SELECT ON by_place, by_town, by_alias, by_none, by_macro TO ann",
     ]:
         cluster.sql(statement)
     assert ann.postgres("FROM by_place") == [("ann", 1, 5, "Ulm")]
     assert ann.postgres("FROM by_town") == [("Ulm", 5)]
     assert ann.postgres("FROM by_alias") == [("ANN", 1)]
+    assert ann.postgres("FROM by_none") == [(5, 1)]
+    assert ann.postgres("FROM by_macro") == [(0,)]
 
 
 def test_a_dump_does_not_leave_rows_out(cluster, tmp_path):

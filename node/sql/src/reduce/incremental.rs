@@ -89,6 +89,10 @@ pub fn split_incremental(
     joined.choose_large_table(context)?;
     let mut probes = Vec::from_iter(joined.members.iter().skip(1).map(|member| joined.probe(member).map(statement)));
     let JoinedTables { members, scope, .. } = joined;
+    let is_relation = |name: &str| query.relations().any(|it| it.exposed_name().eq_ignore_ascii_case(name));
+    if query.exprs().filter_map(Expr::as_star).any(|star| !star.relation.is_empty() && !is_relation(&star.relation)) {
+        return Err("it has the * of a struct, whose fields may change".to_owned());
+    }
     let split = if groups(query) {
         let local = LocalQuery { scope, is_whole: false, counts_distinct: false };
         let split = split_groups(&table_refs, &local, query, names, key)

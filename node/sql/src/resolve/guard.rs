@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 
 use raftduck_model::access::{AUDITOR, AccessError, Privileges, RowTest, Securable, is_audit_table};
-use raftduck_model::catalog::{Definition, Incremental, Object, QualifiedName, SchemaName, SearchPath, Target, View};
+use raftduck_model::catalog::{Definition, Object, QualifiedName, SchemaName, SearchPath, Target, View};
 use raftduck_model::{Column, ColumnType, ObjectId, Table, TableId};
 
 use super::{Environment, Resolver, changes, storage_path, view_path};
@@ -62,8 +62,6 @@ impl<E: Environment> Resolver<'_, E> {
             return Err(CheckError::NoSuchTable(table.name.clone(), None).into());
         }
         let plain = |tests| Target { table: own.clone(), stand_in: own.clone(), tests, flags: Vec::new() };
-        let columns = self.known_columns(&own, shape);
-        let shown = Vec::from_iter(columns.iter().map(|column| &column.name));
         let (target, denied) = match self.scope.path.target.as_deref().filter(|target| target.stand_in == own) {
             Some(target) => (target.clone(), Vec::new()),
             None if is_stand_in => (plain(Vec::new()), Vec::new()),
@@ -72,15 +70,14 @@ impl<E: Environment> Resolver<'_, E> {
                 tests.extend(
                     self.scope.path.for_update.contains(&table.id).then_some(RowTest::Using(Privileges::UPDATE)),
                 );
-                let checked = Vec::from_iter(names(table).into_iter().filter(|name| shown.contains(name)));
-                (plain(tests), self.denied_columns(&own, &checked)?)
+                (plain(tests), self.denied_columns(&own, &names(table))?)
             }
         };
         let (access, on) = (&self.catalog.access, Securable::relation(&target.table));
         let subjects = self.readers.iter().chain([&self.scope.path.rights]);
         let conditions =
             Vec::from_iter(subjects.filter_map(|it| Some((it.clone(), access.condition(it, &on, &target.tests)?))));
-        if conditions.is_empty() && denied.is_empty() && target.flags.is_empty() && shown.len() == shape.columns.len() {
+        if conditions.is_empty() && denied.is_empty() && target.flags.is_empty() {
             self.table(node, shape);
             return Ok(());
         }
@@ -90,7 +87,8 @@ impl<E: Environment> Resolver<'_, E> {
         }
         let Some(base) = node.as_base() else { return Ok(()) };
         let inner = TableRef::new(BaseTable { column_aliases: Vec::new(), ..base.clone() });
-        let mut query = select(items_without(&shown, &denied), TableRef { alias: target.table.name.clone(), ..inner });
+        let mut query =
+            select(items_without(&names(shape), &denied), TableRef { alias: target.table.name.clone(), ..inner });
         let path = SearchPath { visible: None, ..view_path(&SchemaName::MAIN, &[], &self.scope.path) };
         self.within(&POLICY, &own, path, |it| {
             it.table(&mut query.from, shape);
@@ -116,19 +114,14 @@ impl<E: Environment> Resolver<'_, E> {
             self.bind(node, &own, true);
         }
         let (is_start, query) = (shape.is_of_changes().then(|| changes::is_start(node)), Query::from(query));
-        self.scope.guarded.push(Guarded { columns, is_start, ..Guarded::new(node, &own, denied)? });
+        self.scope.guarded.push(Guarded {
+            columns: shape.columns.clone(),
+            is_start,
+            ..Guarded::new(node, &own, denied)?
+        });
         self.note_if_lateral(&query)?;
         node.kind = subquery(query, "", node.column_aliases().to_vec()).kind;
         Ok(())
-    }
-
-    /// An incremental view's own query gets only the columns that it read at its creation, as its stored rows do. A
-    /// later one would join its `*`, or hide another of the same name.
-    fn known_columns(&self, name: &QualifiedName, table: &Table) -> Vec<Column> {
-        let inputs = self.scope.incremental.into_iter().flat_map(Incremental::inputs);
-        let read = Vec::from_iter(inputs.filter(|(input, _)| *input == name).flat_map(|(_, columns)| columns));
-        let is_read = |column: &Column| read.iter().any(|(name, _)| name.eq_ignore_ascii_case(&column.name));
-        table.columns.iter().filter(|column| read.is_empty() || is_read(column)).cloned().collect()
     }
 
     fn condition(&mut self, sql: &str) -> Result<Expr, E::Error> {

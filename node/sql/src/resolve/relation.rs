@@ -10,13 +10,12 @@ use raftduck_model::catalog::{
 };
 
 use super::expression::session_keyword;
-use super::guard::{Guarded, items_without};
+use super::guard::{Guarded, POLICY, items_without};
 use super::{Environment, Resolver, Scope, changes, storage_path, view_path};
 use crate::ast::{self, BaseTable, Call, Expr, Query, Select, Star, TableKind, TableRef, Visit};
 use crate::check::CheckError;
 use crate::materialized;
 use crate::node::{limit, select, statement, subquery};
-use crate::sketches::estimated_as_stored;
 
 impl<'a, E: Environment> Resolver<'a, E> {
     pub(super) fn base_table(&mut self, node: &mut TableRef) -> Result<(), E::Error> {
@@ -190,7 +189,7 @@ impl<'a, E: Environment> Resolver<'a, E> {
     /// The query for the rows of a materialized view, whose names are looked up in `path`.
     fn materialized(&mut self, view: MaterializedView<'a>, path: SearchPath) -> Result<Query, E::Error> {
         if let Some(query) = self.filtered(view, &path)? {
-            return Ok(with_own_columns(estimated_as_stored(query, view), view.view));
+            return Ok(query);
         }
         let (object, sql) =
             (view.object, materialized::query(view, self.catalog, self.environment.coverage(view.object.id))?);
@@ -200,10 +199,13 @@ impl<'a, E: Environment> Resolver<'a, E> {
             return self.within(object, &object.name, path, |it| it.resolved(&sql));
         }
         self.incremental_views.insert(object.id);
-        self.within(object, &object.name, storage_path(path.database), |it| {
-            let mut query = it.parse(&sql)?.0.query;
-            it.part(&mut query).map(|()| query)
-        })
+        self.within(object, &object.name, storage_path(path.database), |it| it.generated(&sql))
+    }
+
+    /// Like [`Self::resolved`], for a text that no user has written.
+    fn generated(&mut self, sql: &str) -> Result<Query, E::Error> {
+        let mut query = self.parse(sql)?.0.query;
+        self.part(&mut query).map(|()| query)
     }
 
     /// A materialized view's own query, if its stored rows would show what policies hide. Fails if its owner may not
@@ -239,11 +241,18 @@ impl<'a, E: Environment> Resolver<'a, E> {
         let before =
             (self.tables.clone(), self.incremental_views.clone(), self.lateral_views.clone(), self.hidden_names);
         let (filtered_tables, is_tried) = (self.filtered_tables, must_run || may_run || !path.rights.is_admin());
-        let own_query = |it: &mut Self| {
-            it.scope.incremental = view.incremental();
-            it.resolved(&view.view.sql)
+        let query = match view.incremental().filter(|_| must_run) {
+            // Unlike the view's text, its two steps keep the columns, macros and estimates of its stored rows.
+            Some(steps) => {
+                let sql = materialized::over_tables(view.key(), steps);
+                Some(self.within(&POLICY, name, path.clone(), |it| it.generated(&sql))?)
+            }
+            None if is_tried => {
+                let query = self.within(view.object, name, path.clone(), |it| it.resolved(&view.view.sql))?;
+                Some(with_own_columns(query, view.view))
+            }
+            None => None,
         };
-        let query = is_tried.then(|| self.within(view.object, name, path.clone(), own_query)).transpose()?;
         self.readers.pop();
         if must_run || self.filtered_tables > filtered_tables {
             return Ok(query);
