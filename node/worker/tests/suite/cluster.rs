@@ -375,11 +375,13 @@ async fn a_member_with_an_emptied_volume_cannot_join_under_its_old_id() {
     cluster.stop(new).await;
     for entry in std::fs::read_dir(cluster.folder(new)).unwrap() {
         let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => std::fs::remove_dir_all(path).unwrap(),
-            false if path.ends_with("store.json") => {}
-            false => std::fs::remove_file(path).unwrap(),
-        }
+        let removed = match path.is_dir() {
+            true => std::fs::remove_dir_all(&path),
+            false if path.ends_with("store.json") => continue,
+            false => std::fs::remove_file(&path),
+        };
+        // The worker's last tasks may still be closing DuckDB, which removes files of its own.
+        assert!(!path.exists(), "{}: {removed:?}", path.display());
     }
     let why = cluster.start_refused(new, LEVEL).await;
     assert!(why.contains("already"), "{why}");
