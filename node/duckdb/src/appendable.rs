@@ -63,28 +63,37 @@ pub(crate) fn types(schema: &Schema) -> Result<Vec<LogicalTypeHandle>, Box<dyn E
 /// Makes a piece the output of a table function, whose columns have to be the [`types`] of its schema. Without a piece,
 /// the scan ends.
 pub(crate) fn write_chunk(piece: Option<&RecordBatch>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
-    allocation_limit::exempt(|| fill(piece, output))
+    // SAFETY: The chunk is alive.
+    #[expect(unsafe_code, reason = "the other API has no such handle")]
+    unsafe {
+        write_raw_chunk(piece, output.get_ptr())
+    }
 }
 
-fn fill(piece: Option<&RecordBatch>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
-    let Some(piece) = piece else {
-        output.set_len(0);
-        return Ok(());
-    };
-    // Texts and lists in `output` would count against DuckDB's memory limit. At that limit, its C API throws a C++
-    // exception, which aborts the process when it reaches Rust. A chunk of our own has no such limit.
-    let chunk = chunk_of(piece)?;
-    for column in 0..chunk.num_columns().min(output.num_columns()) as u64 {
-        // SAFETY: Both chunks are alive and have this column, with the type from `types`. A reference shares the
+/// # Safety
+/// The chunk has to be alive.
+#[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for a reference to a vector")]
+pub(crate) unsafe fn write_raw_chunk(
+    piece: Option<&RecordBatch>,
+    output: ffi::duckdb_data_chunk,
+) -> Result<(), Box<dyn Error>> {
+    allocation_limit::exempt(|| {
+        // Texts and lists in `output` would count against DuckDB's memory limit. At that limit, its C API throws a C++
+        // exception, which aborts the process when it reaches Rust. A chunk of our own has no such limit.
+        let chunk = piece.map(chunk_of).transpose()?;
+        // SAFETY: Both chunks are alive and have these columns, with the types from `types`. A reference shares the
         // ownership of the vector's buffer, so `chunk` may be dropped before `output` is read.
-        #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for this function")]
         unsafe {
-            let [to, from] = [&*output, &chunk].map(|of| ffi::duckdb_data_chunk_get_vector(of.get_ptr(), column));
-            ffi::duckdb_vector_reference_vector(to, from);
+            if let Some(chunk) = chunk {
+                for column in 0..ffi::duckdb_data_chunk_get_column_count(output).min(chunk.num_columns() as u64) {
+                    let [to, from] = [output, chunk.get_ptr()].map(|of| ffi::duckdb_data_chunk_get_vector(of, column));
+                    ffi::duckdb_vector_reference_vector(to, from);
+                }
+            }
+            ffi::duckdb_data_chunk_set_size(output, piece.map_or(0, RecordBatch::num_rows) as u64);
         }
-    }
-    output.set_len(piece.num_rows());
-    Ok(())
+        Ok(())
+    })
 }
 
 #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for a chunk's raw vectors")]

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use duckdb::{Config, Connection};
 use parking_lot::Mutex;
 
-use crate::arrow_scan;
 use crate::fault::Fault;
-use crate::insert;
+use crate::{arrow_scan, insert, source_scan};
 
 /// The memory that a row group takes if its rows are of several transactions or partly deleted. If all of it changes,
 /// it takes twice as much.
@@ -51,6 +50,7 @@ pub fn open(shares: &InstanceLimits<'_>) -> Result<Connection, Fault> {
     for (name, value) in settings {
         config = config.with(name, value)?;
     }
+    source_scan::register();
     let connection = Connection::open_in_memory_with_flags(config)?;
     insert::register(&connection)?;
     arrow_scan::register(&connection)?;

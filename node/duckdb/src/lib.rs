@@ -26,6 +26,7 @@ pub mod resources;
 pub mod running;
 pub mod scanned;
 pub mod scratch;
+pub mod source_scan;
 mod spill;
 pub mod sql;
 pub mod system_memory;

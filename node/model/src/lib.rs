@@ -3,6 +3,7 @@
 //! reads a clock or draws a random number.
 
 pub mod access;
+pub mod bounds;
 pub mod calendar;
 pub mod catalog;
 mod catalog_json;

@@ -11,4 +11,5 @@ pub mod json;
 pub mod keys;
 pub mod primary_key;
 pub mod size;
+pub mod statistics;
 pub mod values;
