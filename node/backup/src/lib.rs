@@ -6,7 +6,6 @@
 
 mod backup;
 mod error;
-mod intervals;
 mod listing;
 mod manifest;
 mod parquet_file;

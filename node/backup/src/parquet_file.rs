@@ -13,10 +13,10 @@ use parquet::errors::ParquetError;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::ColumnPath;
 use raftduck_rows::batch::value_bytes;
+use raftduck_rows::intervals;
 use tokio::task::spawn_blocking;
 
 use crate::error::Error;
-use crate::intervals;
 
 const BATCH_ROWS: usize = 64 << 10;
 /// The size of a file's rows in Arrow format.

@@ -9,11 +9,10 @@ use arrow::error::ArrowError;
 use bytes::Bytes;
 use raftduck_model::kv::VersionedValue;
 use raftduck_model::{LogIndex, PartitionId, Table};
-use raftduck_rows::arrow_schema;
+use raftduck_rows::{arrow_schema, intervals};
 
 use crate::backup::Backup;
 use crate::error::Error;
-use crate::intervals;
 use crate::manifest::{File, Manifest, Segment};
 use crate::parquet_file::{self, column};
 

@@ -37,6 +37,9 @@ pub enum QueryError {
     /// The client stopped reading the result while other queries waited.
     #[error("the result was read too slowly while other queries waited: ask for less, or read it faster")]
     Unread,
+    /// It needs files that cannot be read.
+    #[error("{0}")]
+    Location(String),
 }
 
 impl From<Fault> for QueryError {

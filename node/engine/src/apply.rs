@@ -10,7 +10,7 @@ mod background;
 mod buffering;
 pub(crate) mod catalog;
 mod commit;
-mod compaction;
+pub(crate) mod compaction;
 pub(crate) mod conflicts;
 pub(crate) mod conversion;
 mod cut;
@@ -38,6 +38,7 @@ pub(crate) mod schema_change;
 pub(crate) mod staging;
 mod stored_keys;
 pub(crate) mod sweep;
+mod tier;
 mod transaction;
 mod undo;
 mod vacuum;
@@ -227,7 +228,8 @@ impl Applier {
         definition: Option<&Table>,
     ) -> Result<ApplyOutcome, Fault> {
         self.settle(Scope::Table(table))?;
-        let entries = [DecodedEntry::new(part, id, time, Action::ChangeTable(table))];
+        let action = if definition.is_some() { Action::ChangeTable(table) } else { Action::DropTable(table) };
+        let entries = [DecodedEntry::new(part, id, time, action)];
         let plan = self.plan(&entries);
         let shared = Arc::clone(&self.shared);
         let result = self.write_entries(&entries, Some(&shared.schema_lock), |connection, catalog, journal| {

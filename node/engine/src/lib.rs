@@ -27,7 +27,7 @@ pub use apply::keys::KeyRecord;
 pub use apply::reply::{ApplyOutcome, PartOutcome};
 pub use error::{CheckpointError, StoreHalted};
 pub use query::pinned::{Copied, PinSpec, PinnedRead};
-pub use query::spec::QuerySpec;
+pub use query::spec::{QuerySpec, Tiers};
 pub use query::status::{QueryStatus, QueryWait};
 pub use query::{QueryStream, Readiness, ResultInfo};
 pub use snapshot::{ExportError, Exported, InstallError};

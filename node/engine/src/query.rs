@@ -12,6 +12,7 @@ mod copy;
 mod expressions;
 pub(crate) mod host;
 mod lookup;
+mod moved;
 pub(crate) mod pinned;
 pub(crate) mod pool;
 mod sender;

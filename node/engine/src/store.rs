@@ -22,6 +22,7 @@ pub(crate) mod size;
 mod splits;
 pub(crate) mod state;
 pub(crate) mod stats;
+mod tier;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -494,7 +495,8 @@ impl Host for Inner {
     }
 
     fn table_bytes(self: Arc<Self>, table: TableId) -> Pin<Box<dyn Future<Output = Option<u64>> + Send>> {
-        Box::pin(async move { Some(Store(self).table_size(table).await.ok()?.bytes) })
+        let store = Store(self);
+        Box::pin(async move { Some(store.table_size(table).await.ok()?.bytes + store.moved_size(table).bytes) })
     }
 }
 

@@ -13,6 +13,7 @@ use crate::ledger::LedgerCommand;
 use crate::partitioning::Split;
 use crate::row_ids::RowIds;
 use crate::table::Table;
+use crate::tier::TierChange;
 
 /// The format's version, its first byte.
 const COMMAND_VERSION: u8 = 1;
@@ -36,6 +37,8 @@ const TAG_UPSERT: u8 = 8;
 const TAG_EMPTY: u8 = 9;
 /// From [`Feature::Resize`] on.
 const TAG_CUT: u8 = 10;
+/// From [`Feature::Tiering`] on.
+const TAG_TIER: u8 = 11;
 
 /// The payload of a log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,7 +71,6 @@ pub struct Command {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[expect(clippy::large_enum_variant, reason = "commands are not kept in numbers")]
 pub enum CommandBody {
     Append(Append),
     /// Announces a table's version to the partition, before the first row of that version.
@@ -88,6 +90,8 @@ pub enum CommandBody {
     Empty,
     /// Completes a split. The child's state begins at this entry.
     Cut(Split),
+    /// Moves rows between the stores and files.
+    Tier(TierChange),
 }
 
 /// What happens if a new row has the primary key of a stored one. The numbers are in logs and on the wire.
@@ -215,6 +219,10 @@ impl Command {
                 out.put_u32_le(append.parts.len() as u32);
                 append.parts.iter().for_each(|part| part.encode(out));
             }
+            CommandBody::Tier(change) => {
+                out.put_u8(TAG_TIER);
+                change.encode(out);
+            }
             CommandBody::SetSchema(table) => {
                 out.put_u8(TAG_SET_SCHEMA);
                 table.encode(out);
@@ -272,6 +280,7 @@ impl Command {
                 let parts = parts.collect::<Result<_, _>>()?;
                 CommandBody::Append(Append { table, version, parts })
             }
+            TAG_TIER => CommandBody::Tier(TierChange::decode(&mut input)?),
             TAG_SET_SCHEMA => CommandBody::SetSchema(Table::decode(&mut input)?),
             TAG_DROP_TABLE => CommandBody::DropTable(TableId(input.u32("table")?)),
             TAG_TRANSACTION | TAG_TRANSACTION_WITH_LEASE => CommandBody::Transaction(Transaction::decode(&mut input)?),

@@ -108,6 +108,8 @@ pub enum Feature {
     DelegatedWrites,
     /// Workers have the functions for sketches, such as `percentile_agg`.
     Sketches,
+    /// [`crate::tier`], and the options of a table for it.
+    Tiering,
 }
 
 impl Feature {
@@ -155,6 +157,7 @@ impl Feature {
             | Self::TimescaleViews
             | Self::DelegatedWrites
             | Self::Sketches
+            | Self::Tiering
             | Self::Relaxations
             | Self::IgnoreUnknown => 10,
         }

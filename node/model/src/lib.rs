@@ -36,6 +36,7 @@ mod stamp;
 pub mod table;
 pub mod table_lock;
 pub mod table_options;
+pub mod tier;
 pub mod time_travel;
 mod units;
 

@@ -34,7 +34,11 @@ pub struct Split {
 impl Split {
     /// Whether what the parent has under this hash goes to the child.
     pub fn moves(self, hash: u64) -> bool {
-        second_hash(hash).unbounded_shr(self.bit.into()) & 1 == 1
+        Self::moves_by(self.bit, hash)
+    }
+
+    pub(crate) fn moves_by(bit: u8, hash: u64) -> bool {
+        second_hash(hash).unbounded_shr(bit.into()) & 1 == 1
     }
 }
 

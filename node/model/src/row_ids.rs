@@ -88,6 +88,12 @@ impl RowIds {
         self.runs.iter().flat_map(|run| (run.first..=run.last).map(|place| (run.index, place)))
     }
 
+    /// Whether the runs have this row.
+    pub fn contains(&self, (index, place): (u64, u32)) -> bool {
+        let run = self.runs.get(self.runs.partition_point(|run| (run.index, run.last) < (index, place)));
+        run.is_some_and(|run| run.index == index && run.first <= place)
+    }
+
     pub fn rows(&self) -> usize {
         self.runs.iter().map(|run| run.rows()).chain(self.spans.iter().map(|span| span.rows as usize)).sum()
     }

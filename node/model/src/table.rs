@@ -248,6 +248,9 @@ impl Table {
 
     /// What a cluster needs to hold this definition, apart from its distribution.
     pub fn feature(&self) -> Option<Feature> {
+        if self.options.contains_key(crate::table_options::MOVE_AFTER) {
+            return Some(Feature::Tiering);
+        }
         if !self.constraints.is_empty() || self.columns.iter().any(|column| !is_default(&column.declared)) {
             return Some(Feature::Declarations);
         }

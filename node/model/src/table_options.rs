@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::column::ColumnType;
 use crate::ident::quote;
 use crate::ids::ColumnId;
+use crate::limits;
 use crate::reply::MetaError;
 use crate::table::{Column, HISTORY_OPTION, Table};
 
@@ -14,7 +15,13 @@ const SORT_KEY: &str = "sort_key";
 const RETENTION: &str = "retention";
 const RETENTION_COLUMN: &str = "retention_column";
 pub const EVOLVE_OPTION: &str = "evolve";
-pub const OPTION_NAMES: [&str; 5] = [SORT_KEY, RETENTION, RETENTION_COLUMN, EVOLVE_OPTION, HISTORY_OPTION];
+pub(crate) const MOVE_AFTER: &str = "move_after";
+pub const MOVE_TO: &str = "move_to";
+const MOVE_COLUMN: &str = "move_column";
+/// A table has all of them or none.
+pub(crate) const MOVE_OPTIONS: [&str; 3] = [MOVE_AFTER, MOVE_TO, MOVE_COLUMN];
+pub const OPTION_NAMES: [&str; 8] =
+    [SORT_KEY, RETENTION, RETENTION_COLUMN, MOVE_AFTER, MOVE_TO, MOVE_COLUMN, EVOLVE_OPTION, HISTORY_OPTION];
 
 const DEFAULT_HISTORY: Duration = Duration::from_secs(15 * 60);
 
@@ -41,6 +48,14 @@ pub struct Retention<'a> {
     pub age: Duration,
 }
 
+/// Rows move to a location when the time in the column at `position` is more than `age` ago.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Tiering<'a> {
+    pub position: usize,
+    pub age: Duration,
+    pub location: &'a str,
+}
+
 impl Table {
     /// The columns by which stores sort older rows. Empty for the order of arrival.
     pub fn sort_key(&self) -> Vec<ColumnId> {
@@ -54,6 +69,20 @@ impl Table {
         let age = parse_duration(self.options.get(RETENTION)?)?;
         let (_, column) = self.column(self.options.get(RETENTION_COLUMN)?)?;
         is_time(&column.kind).then_some(Retention { column, age })
+    }
+
+    pub fn tiering(&self) -> Option<Tiering<'_>> {
+        let age = parse_duration(self.options.get(MOVE_AFTER)?)?;
+        let (position, _) = self.column(self.options.get(MOVE_COLUMN)?)?;
+        Some(Tiering { position, age, location: self.options.get(MOVE_TO)? })
+    }
+
+    /// A write to a table with keys would have to wait for the bucket.
+    pub(crate) fn check_tiering(&self) -> Result<(), String> {
+        if self.options.contains_key(MOVE_AFTER) && (!self.primary_key.is_empty() || self.has_unique_constraints()) {
+            return Err(format!("table {:?} cannot have both move_after and a primary or unique key", self.name));
+        }
+        Ok(())
     }
 
     /// Whether the retention of an earlier definition may have removed rows that this one keeps.
@@ -80,26 +109,42 @@ impl Table {
         if changes.get(RETENTION) == Some(&None) {
             self.options.remove(RETENTION_COLUMN);
         }
+        if [MOVE_AFTER, MOVE_TO].iter().any(|name| changes.get(*name) == Some(&None)) {
+            self.options.retain(|name, _| !MOVE_OPTIONS.contains(&name.as_str()));
+        }
         for (name, value) in changes {
             match value {
                 Some(value) => self.options.insert(name.clone(), self.checked_option(name, value)?),
                 None => self.options.remove(name),
             };
         }
-        match (self.options.contains_key(RETENTION), self.options.contains_key(RETENTION_COLUMN)) {
+        self.choose_time_column(RETENTION, RETENTION_COLUMN)?;
+        self.choose_time_column(MOVE_AFTER, MOVE_COLUMN)?;
+        if self.options.contains_key(MOVE_AFTER) != self.options.contains_key(MOVE_TO) {
+            return Err(MetaError::invalid("set both move_after and move_to, such as '30 days' and a location's name"));
+        }
+        self.check_tiering().map_err(MetaError::invalid)?;
+        Ok(self)
+    }
+
+    /// Gives the option `age` its option `column`: that of the other age, or else the only time.
+    fn choose_time_column(&mut self, age: &str, column: &str) -> Result<(), MetaError> {
+        match (self.options.contains_key(age), self.options.contains_key(column)) {
             (true, false) => {
                 let mut times = self.columns.iter().filter(|column| is_time(&column.kind));
-                let (Some(only), None) = (times.next(), times.next()) else {
-                    return Err(MetaError::invalid(
-                        "retention needs a retention_column, unless the table has exactly one DATE or TIMESTAMP column",
-                    ));
+                let only = times.next().filter(|_| times.next().is_none()).map(|only| &only.name);
+                let other = self.options.get(RETENTION_COLUMN).or_else(|| self.options.get(MOVE_COLUMN));
+                let Some(chosen) = other.or(only) else {
+                    return Err(MetaError::invalid(format!(
+                        "{age} needs a {column}, unless the table has exactly one DATE or TIMESTAMP column"
+                    )));
                 };
-                self.options.insert(RETENTION_COLUMN.to_owned(), only.name.clone());
+                self.options.insert(column.to_owned(), chosen.clone());
+                Ok(())
             }
-            (false, true) => return Err(MetaError::invalid("retention_column needs a retention, such as '30 days'")),
-            _ => {}
+            (false, true) => Err(MetaError::invalid(format!("{column} needs a {age}, such as '30 days'"))),
+            _ => Ok(()),
         }
-        Ok(self)
     }
 
     /// The value as it is stored.
@@ -117,9 +162,15 @@ impl Table {
                 }
                 Ok(columns.join(", "))
             }
-            RETENTION | HISTORY_OPTION if parse_duration(value).is_some() => Ok(value.trim().to_owned()),
-            RETENTION | HISTORY_OPTION => Err(invalid("a whole number and a unit, from '1 second' to '100 years'")),
-            RETENTION_COLUMN => match self.require_column(value)?.1 {
+            RETENTION | MOVE_AFTER | HISTORY_OPTION if parse_duration(value).is_some() => Ok(value.trim().to_owned()),
+            RETENTION | MOVE_AFTER | HISTORY_OPTION => {
+                Err(invalid("a whole number and a unit, from '1 second' to '100 years'"))
+            }
+            MOVE_TO if (1..=limits::NAME_BYTES).contains(&value.trim_end_matches('/').len()) => {
+                Ok(value.trim_end_matches('/').to_owned())
+            }
+            MOVE_TO => Err(invalid("the name of a location")),
+            RETENTION_COLUMN | MOVE_COLUMN => match self.require_column(value)?.1 {
                 column if is_time(&column.kind) => Ok(column.name.clone()),
                 _ => Err(invalid("a DATE or TIMESTAMP column")),
             },
@@ -134,13 +185,15 @@ impl Table {
         let id = self.column_id(position);
         self.constraints.retain(|constraint| after.is_some() || !constraint.columns.contains(&id));
         let old = &self.columns[position].name;
-        if let Some(name) = self.options.get_mut(RETENTION_COLUMN).filter(|name| name.eq_ignore_ascii_case(old)) {
-            let Some(after) = after.filter(|after| is_time(&after.kind)) else {
-                return Err(MetaError::invalid(format!(
-                    "column {old:?} decides when rows expire: set another retention_column, or RESET (retention) first"
-                )));
-            };
-            name.clone_from(&after.name);
+        for (age, column, verb) in [(RETENTION, RETENTION_COLUMN, "expire"), (MOVE_AFTER, MOVE_COLUMN, "move")] {
+            if let Some(name) = self.options.get_mut(column).filter(|name| name.eq_ignore_ascii_case(old)) {
+                let Some(after) = after.filter(|after| is_time(&after.kind)) else {
+                    return Err(MetaError::invalid(format!(
+                        "column {old:?} decides when rows {verb}: set another {column}, or RESET ({age}) first"
+                    )));
+                };
+                name.clone_from(&after.name);
+            }
         }
         let names = self.options.remove(SORT_KEY).and_then(|list| parse_names(&list)).unwrap_or_default();
         let kept = names.iter().filter_map(|name| {

@@ -18,9 +18,11 @@ pub enum Purpose {
     Export,
     Backup,
     Restore,
+    /// For the rows that tables move there.
+    Move,
 }
 
-/// All locations that a gateway may use.
+/// All locations that a process may use.
 #[derive(Clone, Default)]
 pub struct Locations {
     entries: Arc<[Entry]>,
@@ -81,8 +83,9 @@ impl Locations {
         // The target is not quoted, since people put keys into URLs.
         let names: Vec<_> = self.entries.iter().map(|entry| entry.setting.name.as_str()).collect();
         let names = if names.is_empty() { "it has none".to_owned() } else { names.join(", ") };
+        let owner = if purpose == Purpose::Move { "this process's" } else { "the gateway's" };
         Err(Error::Denied(format!(
-            "the path is in none of the gateway's locations ({names}): an admin adds one with --location NAME=URL"
+            "the path is in none of {owner} locations ({names}): an admin adds one with --location NAME=URL"
         )))
     }
 }
@@ -90,7 +93,9 @@ impl Locations {
 impl Entry {
     fn allows(&self, purpose: Purpose) -> Result<()> {
         match (self.setting.access, purpose) {
-            (Access::Read, Purpose::Export | Purpose::Backup) => Err(Error::Denied("it is read-only".to_owned())),
+            (Access::Read, Purpose::Export | Purpose::Backup | Purpose::Move) => {
+                Err(Error::Denied("it is read-only".to_owned()))
+            }
             (Access::Backup, Purpose::Import | Purpose::Export) => {
                 Err(Error::Denied("it is only for backups".to_owned()))
             }

@@ -13,6 +13,7 @@ mod meta;
 mod multiplex;
 mod query;
 mod queue;
+mod tiers;
 mod watch;
 mod watch_keys;
 
@@ -28,7 +29,7 @@ use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{
     AppendRequest, AppendResponse, AppliedRequest, AppliedResponse, KeysChanged, KeysRequest, KeysResponse,
     MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame, QueryRequest, QueueRequest,
-    QueueResponse, ReadIndexRequest, ReadIndexResponse, Refused, TransferLeaderRequest, TransferLeaderResponse,
+    QueueResponse, ReadIndexRequest, ReadIndexResponse, Refused, TiersRequest, TiersResponse, TransferLeaderRequest, TransferLeaderResponse,
     WatchKeysRequest, WatchRequest, WatchUpdate,
 };
 use tokio::time::{Instant, timeout_at};
@@ -93,6 +94,11 @@ pub fn read_index(member: &Member, request: ReadIndexRequest) -> BoxFuture<'_, R
 /// How far partitions are applied here.
 pub fn applied(member: &Member, request: AppliedRequest) -> BoxFuture<'_, AppliedResponse> {
     Box::pin(applied::applied(member, request))
+}
+
+/// What the partitions that this store leads have in files.
+pub fn tiers(member: &Member, request: TiersRequest) -> BoxFuture<'_, TiersResponse> {
+    Box::pin(tiers::tiers(member, request))
 }
 
 /// Hands a group's leadership over to another store.

@@ -45,6 +45,7 @@ mod splits;
 mod tasks;
 #[cfg(test)]
 mod testing;
+pub mod tier;
 mod transactions;
 mod watch;
 

@@ -21,6 +21,8 @@ use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{Premise, QueryError, QueryFrame, RowsPart};
 use serde::{Deserialize, Serialize};
 
+use crate::tier::Tier;
+
 /// The rows of all partitions on a store.
 pub trait RowStore: Send + Sync + 'static {
     /// A partition's state machine. It is empty if the store has no data of the partition.
@@ -64,6 +66,11 @@ pub trait RowStore: Send + Sync + 'static {
 
     /// Checks that a part's rows are valid for the table, so that applying them cannot fail.
     fn check(&self, part: &RowsPart, table: &Table) -> Result<(), InvalidRows>;
+
+    /// None if its tables cannot move rows.
+    fn tier(&self) -> Option<&dyn Tier> {
+        None
+    }
 
     /// Starts a statement over the current rows. Returns as soon as it has its view of them.
     fn query(&self, statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>>;

@@ -23,6 +23,7 @@ use raftduck_model::{Epoch, GroupId};
 use crate::hand_over;
 use crate::member::Member;
 use crate::replicas::ReplicaError;
+use crate::tier::mover;
 use crate::transactions::settle;
 
 impl Member {
@@ -58,6 +59,7 @@ impl Member {
             self.spawn("read clocks", poll_clocks::run(self.clone()));
             self.spawn("settle transactions", settle::run(self.clone()));
             self.spawn("split partitions", split::run(self.clone()));
+            self.spawn("move old rows", mover::run(self.clone()));
             self.spawn("drop tables", drop_tables::run(self.clone()));
             self.spawn("purge catalog", purge_catalog::run(self.clone()));
             self.spawn("purge logs", purge_log::run(self.clone()));

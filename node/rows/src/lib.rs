@@ -7,6 +7,7 @@ pub mod answer;
 pub mod arrow_schema;
 pub mod batch;
 pub mod draft;
+pub mod intervals;
 pub mod json;
 pub mod keys;
 pub mod primary_key;

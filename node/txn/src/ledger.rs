@@ -48,6 +48,12 @@ impl Ledger<'_> {
         self.scan(&Key::INTENTS, &[]).collect()
     }
 
+    /// The highest `_idx` before all writes to the table that may still be undone, or are yet to come with a stamp.
+    pub fn settled_index(self, table: TableId) -> u64 {
+        let open = self.intents().into_iter().filter(|intent| intent.tables.contains(&table));
+        open.map(|intent| intent.first.previous()).fold(self.stamp(), Stamp::min).last_row_index()
+    }
+
     pub fn history(self, table: TableId) -> TableHistory {
         self.get(Key::Table(table)).unwrap_or_else(|| TableHistory::new(table))
     }

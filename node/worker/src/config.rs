@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raftduck_consensus::Timing;
 use raftduck_engine::Compaction;
+use raftduck_objects::Locations;
 use raftduck_wire::credential::Credential;
 
 /// A worker's options. Whoever reads them from the command line has validated them.
@@ -50,6 +51,10 @@ pub struct WorkerConfig {
     pub history_age: Duration,
     /// Memory for the cache of small query results, in bytes. A result is valid until a row of its tables changes.
     pub answer_bytes: usize,
+    /// Where tables may move their old rows.
+    pub locations: Locations,
+    /// The most bytes of the volume that cache moved rows. None stands for a tenth.
+    pub cache_bytes: Option<u64>,
     /// Raft's heartbeat and election timeouts.
     pub timing: Timing,
     /// The name by which this process calls itself in its health response.

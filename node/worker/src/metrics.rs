@@ -39,7 +39,15 @@ metrics! {
     UP = gauge("raftduck_node_up", NONE, "1 while the process serves.");
     FILE_ERRORS = gauge("raftduck_file_errors", NONE, "Files of tokens or certificates that cannot be reloaded in full; the log says why.");
     LEADERS = gauge("raftduck_node_leaders", NONE, "Groups this store leads and takes writes for.");
-    STORAGE = gauge("raftduck_storage_bytes", &["part"], "Bytes on the volume: `log` or `rows`.");
+    STORAGE = gauge("raftduck_storage_bytes", &["part"], "Bytes on the volume: `log`, `rows`, or the `cache` of moved rows.");
+    MOVED = gauge("raftduck_moved_bytes", NONE, "Bytes of moved rows in the partitions that this store leads.");
+    MOVE_BYTES = counter(
+        "raftduck_moved_traffic_bytes_total",
+        &["what"],
+        "Bytes of files of moved rows that were `uploaded`, `downloaded`, or read as `cached`.",
+    );
+    MOVE_REQUESTS = counter("raftduck_moved_requests_total", &["outcome"], "Requests for these files: `ok` or `failed`.");
+    FAILING_MOVES = gauge("raftduck_failing_moves", NONE, "Tables whose rows this store fails to move; `raftduck.moved_rows` says why.");
     VOLUME = gauge("raftduck_volume_bytes", NONE, "Bytes of the volume's file system.");
     VOLUME_FREE = gauge("raftduck_volume_free_bytes", NONE, "Bytes of it that are free.");
     TERM = gauge("raft_current_term", GROUP, "The group's term, as this replica knows it.");
@@ -229,6 +237,8 @@ fn add_store_samples(store: &Store, samples: &mut Vec<Sample>) {
         (UNCOMPACTED, rows.pending_compaction_rows as f64),
         (CHECKPOINT_SECONDS, seconds(rows.checkpoint_micros)),
         (QUERIES, rows.running_queries as f64),
+        (MOVED, member.moved_bytes() as f64),
+        (FAILING_MOVES, member.failing_moves() as f64),
     ];
     samples.extend(values.map(|(definition, value)| Sample::new(definition, [], value)));
     samples.extend(store.engine.cache_bytes().map(|bytes| Sample::new(CACHE, [], bytes as f64)));
@@ -237,6 +247,16 @@ fn add_store_samples(store: &Store, samples: &mut Vec<Sample>) {
     }
     samples.push(Sample::new(STORAGE, ["log"], log.disk_bytes as f64));
     samples.push(Sample::new(STORAGE, ["rows"], rows.file_bytes as f64));
+    samples.push(Sample::new(STORAGE, ["cache"], store.files.cache_bytes() as f64));
+    let traffic = store.files.traffic();
+    let labelled = [
+        (MOVE_BYTES, "uploaded", traffic.uploaded_bytes),
+        (MOVE_BYTES, "downloaded", traffic.downloaded_bytes),
+        (MOVE_BYTES, "cached", traffic.cached_bytes),
+        (MOVE_REQUESTS, "ok", traffic.requests - traffic.failed_requests),
+        (MOVE_REQUESTS, "failed", traffic.failed_requests),
+    ];
+    samples.extend(labelled.map(|(definition, label, value)| Sample::new(definition, [label], value as f64)));
     // If the file system does not answer, there are no samples. A 0 would look like a full volume.
     if let Ok((total, free)) = space::bytes(&store.records.folder) {
         samples.push(Sample::new(VOLUME, [], total as f64));

@@ -5,6 +5,7 @@ pub(crate) mod given;
 mod partition;
 mod query;
 mod schemas;
+pub(crate) mod tier;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,6 +16,7 @@ use futures::future::BoxFuture;
 use raftduck_duckdb::CreateError;
 use raftduck_engine::Store;
 use raftduck_model::{LogIndex, Part, PartitionId, Table};
+use raftduck_replica::tier::Tier;
 use raftduck_replica::{InvalidRows, PartitionRows, QueryAnswer, RowStore, Statement, TableError};
 use raftduck_rows::{batch, values};
 use raftduck_wire::http::Space;
@@ -25,18 +27,21 @@ use tokio::sync::watch;
 use self::answers::AnswerCache;
 use self::partition::EnginePartition;
 use self::schemas::SchemaCache;
+use self::tier::EngineTier;
 
 pub(crate) struct EngineRows {
     engine: Store,
     answer_cache: AnswerCache,
     schemas: SchemaCache,
     space: watch::Receiver<Space>,
+    tier: EngineTier,
 }
 
 impl EngineRows {
     /// `answer_bytes` limits the cache of answers. `space` says how full the volume is.
-    pub(crate) fn new(engine: Store, answer_bytes: usize, space: watch::Receiver<Space>) -> Self {
-        Self { engine, answer_cache: AnswerCache::new(answer_bytes), schemas: SchemaCache::default(), space }
+    pub(crate) fn new(tier: EngineTier, answer_bytes: usize, space: watch::Receiver<Space>) -> Self {
+        let (engine, answer_cache) = (tier.engine.clone(), AnswerCache::new(answer_bytes));
+        Self { engine, answer_cache, schemas: SchemaCache::default(), space, tier }
     }
 }
 
@@ -95,6 +100,10 @@ impl RowStore for EngineRows {
             Some((column, _)) => Err(InvalidRows(format!("column {:?} is NOT NULL", column.name))),
             None => Ok(()),
         }
+    }
+
+    fn tier(&self) -> Option<&dyn Tier> {
+        Some(&self.tier)
     }
 
     fn query(&self, statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>> {

@@ -3,14 +3,16 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use raftduck_duckdb::{ProcessShares, SpillFolder, spill_limit};
-use raftduck_engine::{IndexKeys, OpenError, Store as Engine, StoreOptions, TableIndexes};
+use raftduck_engine::{Compaction, IndexKeys, OpenError, Store as Engine, StoreOptions, TableIndexes};
 use raftduck_model::Table;
 use raftduck_model::meta::Meta;
 use raftduck_replica::{Config, Member, MemberParts, Membership, Tcp};
 use raftduck_sql::indexed_expressions;
+use raftduck_tier::Files;
 use raftduck_wal::{OpenError as LogError, Options, RealDisk, Wal, abort_process};
 use raftduck_wire::http::Space;
 use tokio::sync::watch;
@@ -20,8 +22,9 @@ use crate::config::WorkerConfig;
 use crate::exchange::Exchanges;
 use crate::rows::EngineRows;
 use crate::rows::given::KeptTables;
+use crate::rows::tier::EngineTier;
 use crate::volume::{
-    EXCHANGE_FOLDER, INCOMING_FOLDER, LOG_FOLDER, ROWS_FOLDER, Records, SPILL_FOLDER, Volume, retry_while_locked, space,
+    CACHE_FOLDER, EXCHANGE_FOLDER, INCOMING_FOLDER, LOG_FOLDER, ROWS_FOLDER, Records, SPILL_FOLDER, Volume, retry_while_locked, space,
 };
 
 /// Memory for recent log entries of all groups together. The limit is an eighth of DuckDB's memory if that is less.
@@ -31,12 +34,18 @@ const UNAPPLIED_BYTES: usize = 64 << 20;
 /// The most bytes of rows in requests that are not answered yet. Requests beyond it are refused at once, and may be
 /// sent again.
 const IN_FLIGHT_BYTES: usize = 128 << 20;
+/// The cache of moved rows takes a tenth of the volume, but no more than this.
+const DEFAULT_CACHE_BYTES: u64 = 20 << 30;
+/// See [`raftduck_replica::tier::Tier::pause`]. Tests with small tables have the shorter one.
+const MOVE_PAUSE: Duration = Duration::from_secs(1);
+const EAGER_MOVE_PAUSE: Duration = Duration::from_millis(5);
 /// How often the volume's record is checked for the cluster's new level.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Store {
     pub member: Arc<Member>,
     pub engine: Engine,
+    pub files: Files,
     pub records: Records,
     pub exchanges: Exchanges,
     pub kept_tables: KeptTables,
@@ -68,7 +77,10 @@ impl Store {
         // A store that halts ends the process. What it holds in memory can no longer be trusted, and the log has
         // everything.
         let on_halt = Arc::new(move |_: &str| halted.cancel());
+        let cache_bytes = config.cache_bytes.unwrap_or_else(|| spill_limit(&config.data, DEFAULT_CACHE_BYTES));
+        let files = Files::open(config.locations.clone(), config.data.join(CACHE_FOLDER), cache_bytes)?;
         let options = StoreOptions {
+            files: Some(files.clone()),
             level: membership.level,
             max_memory_bytes: config.max_memory_bytes.max(config.memory_bytes),
             spill_bytes,
@@ -92,6 +104,10 @@ impl Store {
             tracing::warn!(%error, "unsent snapshots of the last process cannot be deleted");
         }
         let (space_sender, space) = watch::channel(Space::Enough);
+        let (is_crowded, is_eager) = (Arc::<AtomicBool>::default(), config.compaction == Compaction::Eager);
+        let pause = if is_eager { EAGER_MOVE_PAUSE } else { MOVE_PAUSE };
+        let tier = EngineTier { engine: engine.clone(), files: files.clone(), is_crowded: Arc::clone(&is_crowded), pause };
+        tokio::spawn(stop.clone().run_until_cancelled_owned(limit_cache(files.clone(), cache_bytes, space.clone())));
         let member = Member::open(MemberParts {
             store: volume.store(),
             membership,
@@ -109,7 +125,7 @@ impl Store {
                 wall_clock,
             },
             wal,
-            rows: Arc::new(EngineRows::new(engine.clone(), config.answer_bytes, space.clone())),
+            rows: Arc::new(EngineRows::new(tier, config.answer_bytes, space.clone())),
             records: Arc::new(records.clone()),
             network: Arc::new(Tcp(config.credential.clone())),
             space,
@@ -120,10 +136,22 @@ impl Store {
         }
         let (folder, rows, changed) = (config.data.clone(), engine.clone(), member.groups_changed.clone());
         tokio::spawn(async move {
-            let watching = space::watch(folder, || rows.free_bytes(), space_sender, || changed.send_replace(()));
+            let watching = space::watch(folder, || rows.free_bytes(), space_sender, &is_crowded, || changed.send_replace(()));
             stop.run_until_cancelled(watching).await
         });
-        Ok(Self { member, engine, records, exchanges, kept_tables: KeptTables::new(config.memory_bytes) })
+        Ok(Self { member, engine, files, records, exchanges, kept_tables: KeptTables::new(config.memory_bytes) })
+    }
+}
+
+/// Empties the cache of moved rows while the volume is short of space.
+async fn limit_cache(files: Files, bytes: u64, mut space: watch::Receiver<Space>) {
+    let mut limit = bytes;
+    while space.changed().await.is_ok() {
+        let wanted = if *space.borrow() == Space::Enough { bytes } else { 0 };
+        if std::mem::replace(&mut limit, wanted) != wanted {
+            let files = files.clone();
+            let _ = tokio::task::spawn_blocking(move || files.limit_cache(wanted)).await;
+        }
     }
 }
 

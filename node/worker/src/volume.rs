@@ -37,6 +37,7 @@ pub(crate) const ROWS_FOLDER: &str = "rows";
 pub(crate) const SPILL_FOLDER: &str = "spill";
 pub(crate) const INCOMING_FOLDER: &str = "incoming";
 pub(crate) const EXCHANGE_FOLDER: &str = "exchange";
+pub(crate) const CACHE_FOLDER: &str = "cache";
 const META_FOLDER: &str = "meta";
 /// Everything that a store creates here besides its lock and its identity. It is set aside when the store is retired.
 /// Other files in the folder do not belong to the store.
@@ -50,6 +51,7 @@ const DATA_NAMES: [&str; 10] = [
     SPILL_FOLDER,
     INCOMING_FOLDER,
     EXCHANGE_FOLDER,
+    CACHE_FOLDER,
     META_FOLDER,
 ];
 

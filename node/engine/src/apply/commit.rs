@@ -42,7 +42,7 @@ impl Applier {
     }
 
     /// For an entry that has failed alone, as it does on all replicas.
-    fn refuse(&mut self, entry: &DecodedEntry, reason: String) -> Result<ApplyOutcome, Fault> {
+    pub(super) fn refuse(&mut self, entry: &DecodedEntry, reason: String) -> Result<ApplyOutcome, Fault> {
         if reason != OVERTAKEN {
             tracing::error!(part = %entry.part, entry = %entry.id, %reason, "a committed entry cannot be applied");
         }

@@ -10,6 +10,7 @@ mod relocation;
 mod run;
 
 pub(super) use self::run::row_bytes;
+pub(crate) use self::run::row_bytes_of;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

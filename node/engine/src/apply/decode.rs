@@ -74,8 +74,10 @@ impl EncodedRows {
 #[derive(Debug, Clone)]
 pub(crate) enum Action {
     Nothing,
-    /// Creates, widens or drops a table. `schema_change` does that, and the plan only advances the applied index.
+    /// Creates or widens a table. `schema_change` does that, and the plan only advances the applied index.
     ChangeTable(TableId),
+    /// Likewise, but the plan also removes the table's slices.
+    DropTable(TableId),
     Membership(Bytes),
     Rows(AppendRows),
     Transaction(Transaction),
@@ -105,7 +107,7 @@ impl Action {
 
     pub(crate) fn table(&self) -> Option<TableId> {
         match self {
-            Self::ChangeTable(table) => Some(*table),
+            Self::ChangeTable(table) | Self::DropTable(table) => Some(*table),
             Self::Rows(rows) => Some(rows.table),
             _ => None,
         }

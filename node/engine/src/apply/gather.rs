@@ -132,6 +132,7 @@ fn is_slow_deletion(entry: &EngineEntry) -> bool {
         Ok(CommandBody::Rewrite(rewrite) | CommandBody::Upsert(rewrite, _)) => {
             rewrite.gone.rows() >= SLOW_DELETION_ROWS
         }
+        Ok(CommandBody::Tier(change)) => change.offloaded.rows() >= SLOW_DELETION_ROWS,
         _ => false,
     }
 }

@@ -106,6 +106,10 @@ impl Applier {
         self.shared.indexes.remove(|_, own| own == part).map_err(file_fault)
     }
 
+    pub(super) fn forget_indexes_of(&self, table: TableId, part: PartitionId) -> Result<(), Fault> {
+        self.shared.indexes.remove(|id, own| (id.table, own) == (table, part)).map_err(file_fault)
+    }
+
     fn queue_indexes(&mut self, is_round: bool) -> Result<(), Fault> {
         let due = self.indexer.new_rows.extract_if(.., |_, rows| is_round || *rows >= DUE_ROWS);
         let due = Vec::from_iter(due.map(|(key, _)| key));

@@ -13,6 +13,7 @@ use raftduck_txn::{Effect, Intent, Ledger, Span, Update, Verdict};
 use crate::apply::decode::{Action, AppendPart, AppendRows, EncodedRows, RowChange};
 use crate::apply::keys::{KeyIndex, KeyRecord, KeyScope, RememberedKey, oldest_intent};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
+use crate::apply::tier;
 
 #[derive(Debug, Clone)]
 pub(crate) struct DecodedEntry {
@@ -92,6 +93,8 @@ pub(crate) struct TransactionPlan {
     pub intents: BTreeMap<usize, Vec<Intent>>,
     /// For each of those that delete spans, the newest earlier write that may have deleted rows of its table there.
     pub last_deletions: BTreeMap<usize, Stamp>,
+    /// And the number of moved rows in its spans. None if these would take only a part of a slice.
+    pub moved_rows: BTreeMap<usize, Option<usize>>,
 }
 
 impl TransactionPlan {
@@ -144,7 +147,9 @@ pub(crate) fn plan<'a>(
         let outcome = match &entry.action {
             Action::Nothing if entry.ledger.is_some() => ApplyOutcome::Verdict(verdict),
             Action::Blocked(holder) => ApplyOutcome::Blocked { holder: *holder },
-            Action::Nothing | Action::ChangeTable(_) | Action::Membership(_) => ApplyOutcome::Done,
+            Action::Nothing | Action::ChangeTable(_) | Action::DropTable(_) | Action::Membership(_) => {
+                ApplyOutcome::Done
+            }
             Action::Rejected(reason) => ApplyOutcome::Rejected { reason: reason.clone() },
             Action::KeysChecked { duplicate } => ApplyOutcome::KeysChecked { duplicate: *duplicate },
             Action::Rows(rows) => append(&mut plan, keys, entry, rows, &effect, time),
@@ -154,6 +159,7 @@ pub(crate) fn plan<'a>(
                 ApplyOutcome::KeyTransaction { held, index: LogIndex(entry.id.index) }
             }
         };
+        tier::plan(&mut plan, known.values, entry, (&effect, &outcome));
         plan.outcomes.push(outcome);
         if let Effect::Undo(spans) = &effect {
             plan.undone.extend(spans.iter().map(|span| (*span, LogIndex(entry.id.index))));

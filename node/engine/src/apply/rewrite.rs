@@ -17,7 +17,8 @@ use duckdb::Connection;
 use raftduck_duckdb::Fault;
 use raftduck_duckdb::instance::BLOCK_BYTES;
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::{EntrySpan, Feature, LogIndex, PartitionId, RowIds, Stamp, Table, TableId};
+use raftduck_model::tier::TierChange;
+use raftduck_model::{EntrySpan, Feature, KeyDigest, LogIndex, PartitionId, RowIds, Stamp, Table, TableId};
 use raftduck_txn::Effect;
 
 use self::deletion::{Deletion, ListedRow};
@@ -27,7 +28,7 @@ use self::table_rewrite::TableRewrite;
 use self::unsettled::Unsettled;
 use super::Applier;
 use crate::apply::catalog::PhysicalTable;
-use crate::apply::decode::{Action, RowChange};
+use crate::apply::decode::{Action, AppendRows, RowChange};
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
 use crate::past;
@@ -55,6 +56,8 @@ struct Write {
     unsettled: Unsettled,
     /// See [`TransactionPlan::last_deletions`].
     last_deletion: Option<Stamp>,
+    /// See [`TransactionPlan::moved_rows`].
+    moved_rows: Option<usize>,
 }
 
 impl Write {
@@ -114,6 +117,21 @@ impl Applier {
         Ok((plan, rewrites))
     }
 
+    /// Deletes the rows that an entry moves to a file. It has no ledger, so they do not go to the past table.
+    pub(super) fn offload(&self, entry: &DecodedEntry, change: &TierChange) -> Result<TableRewrite, Fault> {
+        let (table, gone) = (change.table, change.offloaded.clone());
+        let write = Write {
+            position: 0,
+            entry: DecodedEntry { action: Action::Rows(AppendRows { table, parts: Vec::new() }), ..entry.clone() },
+            change: Arc::new(RowChange { request: KeyDigest::default(), gone, on_conflict: None }),
+            index: entry.id.index,
+            unsettled: Unsettled::default(),
+            last_deletion: None,
+            moved_rows: Some(0),
+        };
+        self.table_rewrite(table, &[write], Replaced::default())
+    }
+
     fn table_rewrite(&self, table: TableId, writes: &[Write], replaced: Replaced) -> Result<TableRewrite, Fault> {
         let (physical, Replaced { keys, rows: mut gone }) = (self.physical_table(table)?, replaced);
         let writes: Vec<&Write> = writes.iter().filter(|write| write.takes_effect()).collect();
@@ -133,13 +151,15 @@ impl Applier {
             let Some(deletion) = Deletion::of_spans(&self.shared, table, entry.part, &change.gone, *index) else {
                 continue;
             };
-            spanned += change.gone.rows();
+            let local = write.moved_rows.and_then(|moved| change.gone.rows().checked_sub(moved));
+            let local = local.ok_or_else(|| Fault::Statement(OVERTAKEN.into()))?;
+            spanned += local;
             if entry.ledger.is_some() && self.may_hide(table, entry.part, &change.gone) {
                 let span =
                     |&EntrySpan { first, last, .. }| HiddenSpan { part: entry.part, first, last, deleted_by: *index };
                 hidden.extend(change.gone.spans().iter().map(span));
                 if write.has_intact_spans() {
-                    spanned -= change.gone.rows();
+                    spanned -= local;
                 } else {
                     counted.push(deletion);
                 }
@@ -268,7 +288,9 @@ fn accepted_writes(entries: &[DecodedEntry], plan: &TransactionPlan) -> BTreeMap
         if let Some(index) = index.filter(|_| is_written(&plan.outcomes[position])) {
             let (entry, change, unsettled) = (entry.clone(), Arc::clone(change), Unsettled::of(plan, position, entry));
             let last_deletion = plan.last_deletions.get(&position).copied();
-            tables.entry(table).or_default().push(Write { position, entry, change, index, unsettled, last_deletion });
+            let moved_rows = plan.moved_rows.get(&position).copied().unwrap_or(Some(0));
+            let write = Write { position, entry, change, index, unsettled, last_deletion, moved_rows };
+            tables.entry(table).or_default().push(write);
         }
     }
     tables

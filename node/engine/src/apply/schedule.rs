@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use raftduck_duckdb::Fault;
 use raftduck_model::ledger::LedgerOp;
+use raftduck_model::tier::TierChange;
 use raftduck_model::{
     Append, Command, CommandBody, KeyDigest, LogId, LogTime, OnConflict, PartitionId, Payload, Rewrite, Split, Table,
     TableId, limits,
@@ -41,6 +42,7 @@ enum Step {
     Alone(DecodedEntry),
     ChangePast(DecodedEntry),
     Cut(DecodedEntry, Split),
+    Tier(DecodedEntry, TierChange),
     /// None drops the table.
     ChangeTable(LogTime, TableId, Option<Box<Table>>),
 }
@@ -218,6 +220,7 @@ impl Applier {
                 Step::Shared(_) | Step::Learn(..) => break,
                 Step::Alone(entry) => self.commit_entries(&[entry])?.pop().ok_or_else(no_outcome)?,
                 Step::ChangePast(entry) => self.apply_to_past(entry)?,
+                Step::Tier(entry, change) => self.change_tier(entry, change)?,
                 Step::Cut(entry, split) => match self.cut(entry, split) {
                     Err(Fault::Statement(reason)) => {
                         self.shared.failed_entries.block(part, id, reason);
@@ -309,6 +312,7 @@ impl Applier {
             CommandBody::Empty if self.may_change_past(&entry) => return Step::ChangePast(entry),
             CommandBody::Empty => Action::Nothing,
             CommandBody::Cut(split) => return Step::Cut(entry, split),
+            CommandBody::Tier(change) => return Step::Tier(entry, change),
             CommandBody::Append(append) => decode::append(&self.catalog, part, append),
             CommandBody::Transaction(transaction) => Action::Transaction(transaction),
             CommandBody::Maintenance(transaction) => Action::Maintenance(transaction),

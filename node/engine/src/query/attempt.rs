@@ -18,6 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::begin::{self, Source, StartedQuery};
 use super::copy::InputCopy;
 use super::host::Host;
+use super::moved::MovedRows;
 use super::sender::ResultSender;
 use super::session::IdleSessions;
 use super::spec::QuerySpec;
@@ -146,7 +147,7 @@ fn work(
     let copy = (source == Source::Copy).then(|| InputCopy::make(&shared, &connector, &session, &spec, query));
     let copy = match copy.transpose() {
         Ok(copy) => copy,
-        Err(error) => return fail(error),
+        Err(error) => return fail(MovedRows::explain(&session.moved, error)),
     };
     let mut spool = Spool::new(Arc::downgrade(&shared));
     drop((shared, connector));
@@ -155,7 +156,9 @@ fn work(
             check_one_select(connection, &spec.sql)?;
         }
         let prepared = arrow_result::prepare(connection, &spec.sql)?;
-        let summary = run(connection, prepared, &spec, info, (&session.scans(), operators), (output, &mut spool))?;
+        let summary = run(connection, prepared, &spec, info, (&session.scans(), operators), (output, &mut spool));
+        let mut summary = summary.map_err(|error| MovedRows::explain(&session.moved, error))?;
+        session.moved.iter().for_each(|rows| summary.scanned += rows.take_read());
         let has_left = !spool.is_empty();
         if has_left {
             transaction::end_read(connection)?;

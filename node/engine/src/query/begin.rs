@@ -5,6 +5,9 @@
 //! queries. A transaction sees the file as of its first read. So that first read, and the look at the state in memory,
 //! both happen between the same two commits.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
 use duckdb::Connection;
 use raftduck_duckdb::instance::Connector;
 use raftduck_duckdb::running::Query;
@@ -60,7 +63,7 @@ pub(crate) fn begin(
     shared: &Shared,
     connector: &Connector,
     sessions: &IdleSessions,
-    query: &Query,
+    query: &Arc<Query>,
     spec: &QuerySpec,
     source: Source,
 ) -> Result<StartedQuery, Fault> {
@@ -69,7 +72,7 @@ pub(crate) fn begin(
     let mut ready = (!spec.query_tables.is_empty()).then(with_given).transpose()?;
     let _attached = shared.attachment.keep_attached();
     shared.check_halted()?;
-    let mut probed = None;
+    let (mut probed, mut recalls) = (None, shared.recalls.load(Relaxed));
     loop {
         let (views, read) = Views::current(shared, spec);
         let parts = Vec::from_iter(read.into_keys());
@@ -97,7 +100,10 @@ pub(crate) fn begin(
         let is_current = |session: &QuerySession| {
             probed.as_ref().is_none_or(|scans| session.indexed == indexed_rows(shared, scans, &views, &parts))
         };
-        if now == views && session.as_ref().ok().is_none_or(is_current) {
+        let earlier_recalls = std::mem::replace(&mut recalls, shared.recalls.load(Relaxed));
+        if recalls != earlier_recalls && probed.as_ref().is_some_and(|scans| !scans.is_empty()) {
+            probed = None;
+        } else if now == views && session.as_ref().ok().is_none_or(is_current) {
             let session = session?;
             pin_snapshot(&session.connection)?;
             let changed = shared.partitions.last_changes(&spec.watched, applied.keys().copied());

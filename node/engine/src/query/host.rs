@@ -16,6 +16,6 @@ pub(crate) trait Host: Send + Sync {
 
     fn slots(&self) -> &Slots;
 
-    /// The table's size in the file. None if it cannot be measured now.
+    /// The table's size, with its moved rows. None if it cannot be measured now.
     fn table_bytes(self: Arc<Self>, table: TableId) -> Pin<Box<dyn Future<Output = Option<u64>> + Send>>;
 }

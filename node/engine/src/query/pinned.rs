@@ -21,6 +21,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::attempt::{Attempt, run};
 use super::buffered::BufferedRows;
+use super::moved::{MovedRows, Reader};
 use super::sender::ResultSender;
 use super::spec::QuerySpec;
 use super::spool::Spool;
@@ -60,6 +61,7 @@ pub struct PinnedRead {
     pub keys: BTreeMap<PartitionId, KeyCopy>,
     views: Views,
     buffered: Arc<[BufferedRows]>,
+    moved: Arc<[MovedRows]>,
     statements: Sender<Statement>,
     running: Arc<RunningQueries>,
     query: Arc<Query>,
@@ -75,10 +77,10 @@ pub(crate) async fn start(shared: Arc<Shared>, connector: Connector, spec: PinSp
         match pin(&shared, &connector, &spec, &registered.0, statements) {
             Ok((connection, pinned)) => {
                 // A statement may outlive the `PinnedRead`.
-                let _buffered = Arc::clone(&pinned.buffered);
+                let (_buffered, moved) = (Arc::clone(&pinned.buffered), Arc::clone(&pinned.moved));
                 drop(reply.send(Ok(pinned)));
                 // The reader has received any error.
-                let _ = registered.0.on(&connection, |connection| serve(connection, &registered.0, &received));
+                let _ = registered.0.on(&connection, |connection| serve(connection, &registered.0, &received, &moved));
             }
             Err(fault) => drop(reply.send(Err(fault))),
         }
@@ -116,6 +118,9 @@ fn pin(
     buffered.iter().for_each(|rows| rows.fill(&shared.buffer, &applied));
     drop(between_commits);
     query.reads_on(&connection);
+    let reader = Arc::<Reader>::default();
+    reader.set(query, "");
+    let moved = views.moved_rows(&reader)?.into();
 
     // Later commits can only add tables to these.
     let is_changed = |table: &TableId| {
@@ -125,12 +130,27 @@ fn pin(
     let changed_tables = tables.iter().copied().filter(is_changed).collect();
     let pending_tables = views.tables.iter().filter(|view| view.filter.is_some()).map(|view| view.table.id).collect();
     let (running, query) = (Arc::clone(&shared.running), Arc::clone(query));
-    let pinned =
-        PinnedRead { applied, changed_tables, pending_tables, keys, views, buffered, statements, running, query };
+    let pinned = PinnedRead {
+        applied,
+        changed_tables,
+        pending_tables,
+        keys,
+        views,
+        buffered,
+        moved,
+        statements,
+        running,
+        query,
+    };
     Ok((connection, pinned))
 }
 
-fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Statement>) -> Result<(), QueryError> {
+fn serve(
+    connection: &Connection,
+    query: &Arc<Query>,
+    statements: &Receiver<Statement>,
+    moved: &[MovedRows],
+) -> Result<(), QueryError> {
     while query.ended().is_none() {
         let (sql, output) = match statements.recv_timeout(POLL_INTERVAL) {
             Ok(statement) => statement,
@@ -144,7 +164,8 @@ fn serve(connection: &Connection, query: &Arc<Query>, statements: &Receiver<Stat
         let summary =
             prepared.and_then(|prepared| run(connection, prepared, &spec, ResultInfo::default(), scans, sink));
         if let Err(error) = summary.and_then(|summary| output.send(Message::End(summary))) {
-            return output.send(Message::Failed(query.ended().map_or(error, end_error)));
+            return output
+                .send(Message::Failed(query.ended().map_or_else(|| MovedRows::explain(moved, error), end_error)));
         }
     }
     Ok(())
@@ -172,9 +193,10 @@ impl PinnedRead {
 
     /// The version of the physical table, and its visible rows. None if the store has none.
     fn stored(&self, table: &Table) -> Result<Option<(SchemaVersion, Scan)>, QueryError> {
-        let view = self.views.tables.iter().find(|pinned| pinned.table.id == table.id);
-        let view = view.filter(|view| view.stored <= Some(table.stored_version()));
-        Ok(view.ok_or_else(|| QueryError::Altered(table.name.clone()))?.scan(&self.views.shown, &self.buffered))
+        let found = self.views.tables.iter().zip(&*self.moved).find(|(pinned, _)| pinned.table.id == table.id);
+        let found = found.filter(|(view, _)| view.stored <= Some(table.stored_version()));
+        let (view, moved) = found.ok_or_else(|| QueryError::Altered(table.name.clone()))?;
+        Ok(view.scan(&self.views.shown, &self.buffered, moved))
     }
 
     async fn run(&self, sql: String) -> Result<QueryStream, QueryError> {

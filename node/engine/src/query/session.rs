@@ -6,6 +6,7 @@
 //! a session, and a connection is closed if its query failed or was ended.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use duckdb::Connection;
 use parking_lot::Mutex;
@@ -17,6 +18,7 @@ use raftduck_duckdb::time_zone::ConnectionZone;
 use raftduck_duckdb::{Fault, QueryTable, scanned, transaction};
 
 use crate::query::buffered::BufferedRows;
+use crate::query::moved::{MovedRows, Reader};
 use crate::query::spec::QuerySpec;
 use crate::query::unapplied::UnappliedRows;
 use crate::query::view;
@@ -68,6 +70,9 @@ pub(crate) struct QuerySession {
     /// These two are empty while the session is idle.
     pub buffered: Vec<BufferedRows>,
     pub unapplied: BTreeMap<usize, UnappliedRows>,
+    /// Those of each table.
+    pub moved: Vec<MovedRows>,
+    reader: Arc<Reader>,
     /// The tables that were sent with its last query, which still exist.
     given: Vec<QueryTable>,
     given_bytes: u64,
@@ -88,7 +93,10 @@ impl QuerySession {
         }
         scanned::begin(&connection)?;
         connection.set_query_progress_tracking(true)?;
+        let reader = Arc::default();
         let session = Self {
+            moved: views.moved_rows(&reader)?,
+            reader,
             connection,
             views: views.clone(),
             indexed: IndexedRows::new(),
@@ -105,7 +113,8 @@ impl QuerySession {
 
     fn create_view(&self, place: usize) -> Result<(), Fault> {
         let (view, indexed) = (&self.views.tables[place], self.indexed.get(&place).map(Vec::as_slice));
-        let select = view.select(&self.views.shown, &self.buffered, self.unapplied.get(&place), indexed);
+        let select =
+            view.select(&self.views.shown, (&self.buffered, &self.moved[place]), self.unapplied.get(&place), indexed);
         view::create(&self.connection, &view.table, &select)
     }
 
@@ -119,7 +128,7 @@ impl QuerySession {
 
     /// Prepares the session for a query: sets its memory, and creates the tables sent with it. These may take no more
     /// than `max_given_bytes`, since DuckDB counts them with the rows that wait for a checkpoint.
-    pub(crate) fn with(mut self, spec: &QuerySpec, max_given_bytes: u64, query: &Query) -> Result<Self, Fault> {
+    pub(crate) fn with(mut self, spec: &QuerySpec, max_given_bytes: u64, query: &Arc<Query>) -> Result<Self, Fault> {
         let (given, memory_bytes) = (&spec.query_tables, spec.memory_bytes.unwrap_or(max_given_bytes));
         let max_given_bytes = max_given_bytes.min(memory_bytes);
         let has_small_buffer = spec.max_rows.is_some_and(|rows| rows <= FEW_ROWS);
@@ -136,6 +145,7 @@ impl QuerySession {
             self.given.clone_from(given);
         }
         self.set(settings)?;
+        self.reader.set(query, &spec.sql);
         self.zone.follow(&self.connection, &spec.sql)?;
         Ok(self)
     }

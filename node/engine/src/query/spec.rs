@@ -5,8 +5,20 @@ use std::time::Duration;
 
 use raftduck_duckdb::QueryTable;
 use raftduck_model::indexed_expression::IndexedExpression;
+use raftduck_model::tier::Slices;
 use raftduck_model::{CommittedAppend, PartitionId, Table, TableId};
 use raftduck_txn::{TableSnapshot, Visibility};
+
+/// Which of a table's rows a query sees.
+#[derive(Clone, Debug, Default)]
+pub enum Tiers {
+    #[default]
+    Both,
+    /// Those on the volume.
+    Local,
+    /// Those of these slices of its only table and partition.
+    Moved(Slices),
+}
 
 /// A query to a store, with its limits.
 #[derive(Clone, Debug)]
@@ -23,6 +35,7 @@ pub struct QuerySpec {
     /// Read only the rows of these partitions. `None` reads all partitions that the store holds. Naming all of them
     /// costs nothing, and excludes partitions that are added meanwhile.
     pub partitions: Option<Vec<PartitionId>>,
+    pub tiers: Tiers,
     /// Tables that are sent with this query and exist only for it. Their names differ from those of `tables`.
     pub query_tables: Vec<QueryTable>,
     /// Entries whose rows the query sees even if they are not applied yet, oldest first. They have the versions of
@@ -61,6 +74,7 @@ impl QuerySpec {
             tables,
             expressions: BTreeMap::new(),
             partitions: None,
+            tiers: Tiers::Both,
             query_tables: Vec::new(),
             unapplied: Vec::new(),
             visibility: Visibility::ALL,

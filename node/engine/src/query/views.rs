@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use raftduck_duckdb::Fault;
 use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table};
+use raftduck_txn::Visibility;
 
 use super::buffered::BufferedRows;
 use super::changes::Changes;
 use super::expressions::ViewExpressions;
+use super::moved::{MovedRows, MovedView, Reader};
 use super::snapshot::Filter;
-use super::spec::QuerySpec;
+use super::spec::{QuerySpec, Tiers};
 use super::unapplied::UnappliedRows;
 use super::view::{self, Shown};
 use crate::scan::Scan;
@@ -37,6 +39,8 @@ pub(crate) struct TableView {
     changes: Option<Changes>,
     /// The physical table, if it has rows in the write buffer.
     buffered: Option<Arc<Table>>,
+    moved: Option<MovedView>,
+    is_only_moved: bool,
     /// Whether it has further rows in [`QuerySpec::unapplied`].
     pub has_unapplied: bool,
     pub expressions: Option<ViewExpressions>,
@@ -72,6 +76,12 @@ impl Views {
     pub(super) fn buffered_rows(&self) -> Result<Vec<BufferedRows>, Fault> {
         self.tables.iter().filter_map(|view| view.buffered.as_deref()).map(BufferedRows::new).collect()
     }
+
+    /// Those of each table.
+    pub(super) fn moved_rows(&self, reader: &Arc<Reader>) -> Result<Vec<MovedRows>, Fault> {
+        let of = |view: &TableView| Some(MovedRows::new(view.moved.as_ref()?, view.snapshot(), reader));
+        self.tables.iter().map(|view| of(view).unwrap_or_else(|| Ok(MovedRows::default()))).collect()
+    }
 }
 
 impl TableView {
@@ -80,49 +90,63 @@ impl TableView {
         let visibility = own.map_or(&spec.visibility, |own| &own.visibility);
         let filter = Filter::new(shared, visibility, table.id, parts.iter().copied());
         let changes = own.and_then(|own| Changes::new(table, own));
-        let mut rows = shared.table_rows(table.id, Arc::clone(parts));
-        if let Some(filter) = filter.as_ref().filter(|_| changes.as_ref().is_none_or(|it| it.after.is_none())) {
-            rows = rows.at_snapshot(&filter.visibility);
-        }
-        Self {
+        let mut view = Self {
             table: table.clone(),
             stored: shared.schemas.stored_version(table.id),
-            rows,
+            rows: shared.table_rows(table.id, Arc::clone(parts)),
             filter,
             changes,
             buffered: shared.buffer.definition(table.id),
+            moved: MovedView::current(shared, table, parts, &spec.tiers),
+            is_only_moved: matches!(spec.tiers, Tiers::Moved(_)),
             has_unapplied: spec.unapplied.iter().any(|entry| entry.table == table.id),
             expressions: ViewExpressions::current(shared, spec, table),
+        };
+        if let Some(snapshot) = view.snapshot() {
+            view.rows = view.rows.clone().at_snapshot(snapshot);
         }
+        view
+    }
+
+    /// Rows that are deleted where they are count as live unless this sees their deletion.
+    fn snapshot(&self) -> Option<&Visibility> {
+        let filter = self.filter.as_ref().filter(|_| self.changes.as_ref().is_none_or(|it| it.after.is_none()));
+        filter.map(|filter| &filter.visibility)
     }
 
     /// The version of the physical table and the rows that the query sees, if there is one.
-    pub(super) fn scan(&self, shown: &Shown, buffered: &[BufferedRows]) -> Option<(SchemaVersion, Scan)> {
-        self.scan_where(shown, buffered, None, None)
+    pub(super) fn scan(
+        &self,
+        shown: &Shown,
+        buffered: &[BufferedRows],
+        moved: &MovedRows,
+    ) -> Option<(SchemaVersion, Scan)> {
+        self.scan_where(shown, (buffered, moved), None, None)
     }
 
     fn scan_where(
         &self,
         shown: &Shown,
-        buffered: &[BufferedRows],
+        (buffered, moved): (&[BufferedRows], &MovedRows),
         indexed: Option<&[String]>,
         condition: Option<String>,
     ) -> Option<(SchemaVersion, Scan)> {
         let buffered = buffered.iter().find_map(|rows| rows.select(self.table.id));
-        Some((self.stored?, self.at_snapshot(shown, self.live(shown, indexed, condition, buffered))))
+        let local = (!self.is_only_moved).then(|| self.live(shown, indexed, condition, buffered));
+        Some((self.stored?, self.at_snapshot(shown, both(local, moved.live(), "rowid")?, moved)))
     }
 
     /// Its SELECT. Of the file, it needs only the rows that meet one of the conditions in `indexed`.
     pub(super) fn select(
         &self,
         shown: &Shown,
-        buffered: &[BufferedRows],
+        elsewhere: (&[BufferedRows], &MovedRows),
         unapplied: Option<&UnappliedRows>,
         indexed: Option<&[String]>,
     ) -> String {
         let stored = self.expressions.as_ref().and_then(|it| it.stored.as_ref());
         let lacks_values = stored.map(|stored| format!("{} IS NULL", stored.newest));
-        let mut select = view::select(&self.table, self.scan_where(shown, buffered, indexed, lacks_values));
+        let mut select = view::select(&self.table, self.scan_where(shown, elsewhere, indexed, lacks_values));
         if let Some(rows) = unapplied {
             select = format!("{select} UNION ALL {}", rows.scan.select(&self.table));
         }
@@ -167,10 +191,10 @@ impl TableView {
     }
 
     /// The rows that the query sees, of these and the deleted ones.
-    fn at_snapshot(&self, shown: &Shown, live: Scan) -> Scan {
+    fn at_snapshot(&self, shown: &Shown, live: Scan, moved: &MovedRows) -> Scan {
         let visible = |rows| self.visible(shown, rows);
         if let Some(changes @ Changes { after: Some(after), .. }) = &self.changes {
-            let deleted = self.rows.deleted(changes.first_write()).map(visible);
+            let deleted = both(self.rows.deleted(changes.first_write()).map(visible), moved.deleted(), "_del");
             return changes.since(*after, &live, deleted.as_ref());
         }
         let mut rows = live.filter_all(self.filter.as_ref().map(|filter| &filter.live));
@@ -182,4 +206,10 @@ impl TableView {
         }
         self.changes.as_ref().map(|changes| changes.of_snapshot(&rows)).unwrap_or(rows)
     }
+}
+
+/// The rows on the volume and the moved ones, with the columns of the physical table and a further one.
+fn both(local: Option<Scan>, moved: Option<Scan>, column: &str) -> Option<Scan> {
+    let Some(moved) = moved else { return local };
+    Some(Scan::union(local.iter().chain([&moved]).map(|rows| rows.select(format!("{STORED_COLUMNS}, {column}")))))
 }

@@ -11,6 +11,7 @@ use raftduck_model::indexed_expression::{IndexedTable, RewrittenQuery, Translate
 use raftduck_model::lookup::Lookup;
 use raftduck_model::meta::LEVEL;
 use raftduck_model::{Table, limits};
+use raftduck_tier::Files;
 
 use crate::store::layout::Compaction;
 
@@ -94,6 +95,8 @@ pub struct StoreOptions {
     pub read_expressions: fn(&str, &[IndexedTable<'_>], Translate<'_>, Translate<'_>) -> Option<RewrittenQuery>,
     /// Reads from a syntax tree which columns its query may need, in lower case. None stands for all.
     pub named_columns: fn(&str) -> Option<BTreeSet<String>>,
+    /// Without them, queries of moved rows fail.
+    pub files: Option<Files>,
     pub on_halt: HaltHook,
 }
 
@@ -136,6 +139,7 @@ impl StoreOptions {
             find_lookups: |_, _, _| Vec::new(),
             read_expressions: |_, _, _, _| None,
             named_columns: |_| None,
+            files: None,
             on_halt,
         }
     }

@@ -78,6 +78,8 @@ pub(crate) struct Shared {
     /// [`crate::apply::sweep`].
     pub tombstones: Mutex<Option<(PartitionId, TableId)>>,
     pub spans: HiddenSpans,
+    /// How often moved rows have returned. What an index has said before does not cover them.
+    pub recalls: AtomicU64,
     pub aliases: Mutex<Aliases>,
     /// The streamed snapshots that may still be installed. Only the apply thread changes this.
     pub incoming: Mutex<BTreeMap<PartitionId, Arc<Incoming>>>,
@@ -119,6 +121,7 @@ impl Shared {
             shortage: Mutex::default(),
             tombstones: Mutex::default(),
             spans: HiddenSpans(Mutex::new(found.spans)),
+            recalls: AtomicU64::new(0),
             aliases: Mutex::new(found.aliases),
             incoming: Mutex::default(),
             merges: MergeBacklog::default(),

@@ -50,6 +50,18 @@ pub(super) struct KnownSizes {
 }
 
 impl Store {
+    /// The moved rows that a query sees of a table in all partitions here, and their share of their files.
+    pub fn moved_size(&self, table: TableId) -> TableSize {
+        let (partitions, mut size) = (self.shared().partitions.all(), TableSize::default());
+        for slices in partitions.iter().map(|(_, partition)| partition.slices(table)) {
+            for slice in slices.iter().filter(|slice| slice.deleted_by.is_none()) {
+                (size.rows, size.bytes) =
+                    (size.rows + u64::from(slice.rows), size.bytes + slice.share(slice.file.bytes));
+            }
+        }
+        size
+    }
+
     /// The size of a table. It is empty if the store does not have the table.
     pub async fn table_size(&self, table: TableId) -> Result<TableSize, QueryError> {
         let (shared, known) = (self.shared(), &self.0.sizes.tables);
@@ -94,7 +106,11 @@ impl Store {
     }
 
     async fn batches(&self, sql: String) -> Result<Vec<RecordBatch>, QueryError> {
-        let mut answer = self.query(QuerySpec::new(sql, Vec::new(), LONGEST)).await?;
+        self.collect(QuerySpec::new(sql, Vec::new(), LONGEST)).await
+    }
+
+    pub(super) async fn collect(&self, spec: QuerySpec) -> Result<Vec<RecordBatch>, QueryError> {
+        let mut answer = self.query(spec).await?;
         let mut batches = Vec::new();
         while let Some(batch) = answer.next().await? {
             batches.push(batch);
@@ -103,7 +119,7 @@ impl Store {
     }
 }
 
-fn first_number(batch: &RecordBatch, column: usize) -> Option<u64> {
+pub(super) fn first_number(batch: &RecordBatch, column: usize) -> Option<u64> {
     batch.columns().get(column)?.as_primitive_opt::<Int64Type>()?.iter().next()??.try_into().ok()
 }
 

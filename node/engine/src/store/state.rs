@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use raftduck_model::kv::{Changes, History, KeyEvent, KeyValues, KeyView, VersionedValue};
+use raftduck_model::tier::{self, Slices};
 use raftduck_model::{KeyDigest, LogId, LogIndex, LogTime, PartitionId, Stamp, TableId};
 use raftduck_txn::Ledger;
 use tokio::sync::watch;
@@ -52,6 +53,8 @@ pub(crate) struct PartitionState {
     pub values: Mutex<KeyValues>,
     /// Locked after `values`.
     changed_keys: Mutex<ChangedKeys>,
+    /// The decoded slices of the tables that were asked for. Changed only with the lock of `values`.
+    slices: Mutex<BTreeMap<TableId, Slices>>,
     pub history: Mutex<History>,
     pub changes: Mutex<LastChanges>,
 }
@@ -92,6 +95,7 @@ impl Partition {
             keys: Mutex::new(keys),
             values: Mutex::new(values),
             changed_keys: Mutex::default(),
+            slices: Mutex::default(),
             history: Mutex::new(History::since(applied.index())),
             changes: Mutex::new(LastChanges::since(applied.index())),
             applied: watch::Sender::new(applied),
@@ -133,6 +137,16 @@ impl Partition {
 
     pub fn value(&self, key: &[u8]) -> Option<VersionedValue> {
         self.0.values.lock().get(key).cloned()
+    }
+
+    /// A table's moved rows. It is the same list until they change.
+    pub fn slices(&self, table: TableId) -> Slices {
+        if let Some(known) = self.0.slices.lock().get(&table) {
+            return Arc::clone(known);
+        }
+        let values = self.0.values.lock();
+        let decoded = tier::slices(KeyView { before: &*values, since: &Changes::new() }, table);
+        Arc::clone(self.0.slices.lock().entry(table).or_insert_with(|| decoded.into_iter().map(Arc::new).collect()))
     }
 
     /// Reads the applied ledger of this partition, which is `id`.
@@ -183,7 +197,10 @@ impl Partition {
 
     pub(crate) fn replace_values(&self, values: KeyValues) {
         *self.0.changed_keys.lock() = ChangedKeys::default();
-        let before = std::mem::replace(&mut *self.0.values.lock(), values);
+        let mut held = self.0.values.lock();
+        let before = std::mem::replace(&mut *held, values);
+        self.0.slices.lock().clear();
+        drop(held);
         // Free the old ones after the lock is released, since that takes a while with millions of keys.
         drop(before);
     }
@@ -248,6 +265,9 @@ impl Partitions {
         let mut values = partition.0.values.lock();
         let before = values.bytes();
         values.change(changes);
+        for table in changes.keys().filter_map(|key| tier::table_of(key)) {
+            partition.0.slices.lock().remove(&table);
+        }
         partition.0.changed_keys.lock().note(changes, &values);
         // Both operations wrap around, so the sum is also right if the values take less than before.
         self.value_bytes.fetch_add(values.bytes().wrapping_sub(before), Relaxed);

@@ -127,6 +127,7 @@ fn check_primary_key(table: &Table) -> Result<(), String> {
 }
 
 pub(super) fn check_constraints(table: &Table) -> Result<(), String> {
+    table.check_tiering()?;
     let mut names = BTreeSet::new();
     for constraint @ Constraint { name, columns, .. } in &table.constraints {
         check_name("constraint", name)?;

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::ids::LogIndex;
 use crate::partitioning::{Split, name_hash};
+use crate::tier::{self, Slice};
 
 /// The cuts in a partition's log, and in its ancestors' before it began: each split's number with its entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -43,6 +44,9 @@ enum Owner<'a> {
     Name(&'a [u8]),
     Parent,
     Both,
+    /// Each half gets its rows.
+    Slice,
+    Neither,
 }
 
 fn owner(key: &[u8]) -> Owner<'_> {
@@ -54,6 +58,10 @@ fn owner(key: &[u8]) -> Owner<'_> {
         Owner::Name(rest.split(|byte| *byte == 0).next().unwrap_or(rest))
     } else if is_gateway_state(key) || key.starts_with(&HOME_RECORDS) {
         Owner::Parent
+    } else if key.starts_with(&tier::SLICES) {
+        Owner::Slice
+    } else if key == tier::UPLOAD {
+        Owner::Neither
     } else {
         Owner::Both
     }
@@ -75,6 +83,17 @@ impl KeyValues {
                 }
                 Owner::Name(_) | Owner::Parent => continue,
                 Owner::Both => {}
+                Owner::Slice => {
+                    for (changes, is_child) in [(&mut parent, false), (&mut child, true)] {
+                        let half = Slice::decode(stored).and_then(|slice| slice.half(split, is_child).change().value);
+                        changes.insert(key.clone(), (index, half));
+                    }
+                    continue;
+                }
+                Owner::Neither => {
+                    parent.insert(key.clone(), (index, None));
+                    continue;
+                }
             }
             child.insert(key.clone(), (stored.revision, Some(stored.value.clone())));
         }

@@ -6,6 +6,7 @@ use crate::ids::TableId;
 use crate::meta::{Meta, MetaCommand, MetaError, MetaReply};
 use crate::stamp::Stamp;
 use crate::table::{HISTORY_OPTION, Table};
+use crate::table_options::MOVE_OPTIONS;
 
 impl MetaCommand {
     /// Its operations. None if it is no change of the catalog.
@@ -41,6 +42,11 @@ fn later_feature(op: &CatalogOp) -> Option<Feature> {
             Some(Feature::JoinedRollups)
         }
         CatalogOp::CreateTable { table, .. } => table.feature().filter(|it| it.level() > Feature::Catalog.level()),
+        CatalogOp::AlterTable { change: SetOptions(changes), .. }
+            if MOVE_OPTIONS.iter().any(|name| changes.contains_key(*name)) =>
+        {
+            Some(Feature::Tiering)
+        }
         CatalogOp::AlterTable { change: SetOptions(changes), .. } => {
             changes.contains_key(HISTORY_OPTION).then_some(Feature::Transactions)
         }

@@ -26,6 +26,7 @@ use crate::local_replica::LocalReplica;
 use crate::member::Member;
 use crate::rows::PartitionRows;
 use crate::space::{may_propose, space_for};
+use crate::tier::{Led, TierError};
 
 /// Longer parts are checked on another thread, so that Raft's messages do not wait for them. One call may bring
 /// hundreds of parts, and all that are shorter are checked without a pause.
@@ -98,8 +99,34 @@ async fn append_part(
     if writer.is_some() {
         checks::level(&member.meta.borrow(), Feature::Transactions.level())?;
     }
-    let written = write(member, &local, part, admit_by, deadline).await?;
+    let written = match Led::new(member, &local).filter(|_| !part.gone.is_empty()) {
+        Some(led) => Box::pin(rewrite(led, part, admit_by, deadline)).await?,
+        None => write(member, &local, part, admit_by, deadline).await?,
+    };
     stamped(member, &local, writer, written, deadline).await
+}
+
+/// Writes a part that deletes rows. Only if some are missing does it look for them in files, so others need no bucket.
+async fn rewrite(led: Led<'_>, part: RowsPart, mut admit_by: Instant, deadline: Instant) -> Result<Written, Failure> {
+    let (Led { member, local, .. }, table) = (led, TableId(part.table));
+    loop {
+        let before = led.slices(table);
+        let outcome = write(member, local, part.clone(), admit_by, deadline).await;
+        if !matches!(&outcome, Err(Failure::Refused(refused)) if refused.code() == Code::Overtaken) {
+            return outcome;
+        }
+        let gone = checks::rewrite(&part, &member.meta.borrow())?.unwrap_or_default();
+        let has_changed = led.slices(table) != before;
+        match timeout_at(deadline, led.prepare_deletion(table, &gone)).await {
+            Ok(Ok(false)) if !has_changed && led.slices(table) == before => return outcome,
+            Ok(Ok(_) | Err(TierError::Overtaken)) => admit_by = deadline,
+            Ok(Err(TierError::Full)) => return Err(refuse(Code::DiskFull, "the volumes have no room for moved rows")),
+            Ok(Err(TierError::Files(cause))) => {
+                return Err(refuse(Code::Location, format!("it changes moved rows, which cannot be read: {cause}")));
+            }
+            Err(_) => return Err(refuse(Code::UnknownOutcome, "moved rows are returning: retry it with the same key")),
+        }
+    }
 }
 
 /// Adds the stamps to the answer, once the ledger is known to have taken the write.
@@ -167,6 +194,10 @@ async fn write(
         deletes: deletes || on_conflict == Some(OnConflict::Replace),
     };
     let after = Stamp(part.after).min(Stamp::MAX);
+    if let Some(led) = Led::new(member, local).filter(|_| part.rows > 0 && table.tiering().is_some()) {
+        let paced = timeout_at(admit_by, led.keep_pace(table.id, part.rows)).await;
+        paced.map_err(|_| refuse(Code::Busy, "more rows arrive than the stores can move to their location"))?;
+    }
     let (permit, admission) = admit(member, local, table.id, bytes, gone.as_ref(), admit_by).await?;
     let (mut part, admission) = check(member, part, &table, bytes, admission).await?;
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP

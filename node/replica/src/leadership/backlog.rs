@@ -45,6 +45,7 @@ impl Backlog {
                 CommandBody::Empty
                 | CommandBody::SetSchema(_)
                 | CommandBody::DropTable(_)
+                | CommandBody::Tier(_)
                 | CommandBody::Transaction(_)
                 | CommandBody::Maintenance(_) => return,
             };

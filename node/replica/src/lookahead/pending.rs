@@ -189,6 +189,8 @@ impl Pending {
             }
             // A query converts stored rows to the version that it names.
             CommandBody::SetSchema(_) => Preview::Noted,
+            // It sees the same rows before and after this.
+            CommandBody::Tier(_) => Preview::Noted,
         };
         (self.last, self.time) = (Some(index), self.time.max(time));
         preview

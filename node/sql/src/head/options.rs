@@ -35,8 +35,8 @@ impl Parser<'_> {
             return Err(self.refuse("TimescaleDB's option of a table", ADVICE));
         }
         let Some(name) = OPTION_NAMES.into_iter().find(|name| self.is(name)) else {
-            const ADVICE: &str =
-                "there are sort_key, retention, retention_column, evolve and history, and replicated for a new table";
+            const ADVICE: &str = "there are sort_key, retention, retention_column, move_after, move_to, move_column, \
+                                  evolve and history, and replicated for a new table";
             return Err(self.refuse("this option of a table", ADVICE));
         };
         if changes.contains_key(name) {

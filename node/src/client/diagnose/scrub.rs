@@ -20,8 +20,17 @@ const PLAIN_FIELDS: &[&str] = &[
     "wait", "waiting_since", "waits_for", "when",
 ];
 /// The options of tables and views whose values are no data.
-const PLAIN_OPTIONS: [&str; 7] =
-    ["evolve", "history", "keep_history", "refresh", "retention", "retention_column", "sort_key"];
+const PLAIN_OPTIONS: [&str; 9] = [
+    "evolve",
+    "history",
+    "keep_history",
+    "move_after",
+    "move_column",
+    "refresh",
+    "retention",
+    "retention_column",
+    "sort_key",
+];
 const SIZED_TYPES: [&str; 5] = ["char", "decimal", "numeric", "varchar", "varying"];
 const SYSTEM_SCHEMAS: [&str; 2] = ["information_schema", "raftduck"];
 

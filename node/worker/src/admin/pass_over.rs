@@ -208,6 +208,7 @@ fn describe(entry: &CommittedEntry, meta: &Meta) -> String {
             let (gone, come) = (rewrite.gone.rows(), rewrite.part.rows);
             format!("{gone} rows of {} go, and {come} come", table(rewrite.table))
         }
+        Ok(CommandBody::Tier(_)) => "a step in moving rows to a file or back".to_owned(),
         Ok(CommandBody::Empty) => "a step of a transaction".to_owned(),
         Ok(CommandBody::SetSchema(named)) => format!("version {} of {}", named.version, table(named.id)),
         Ok(CommandBody::Transaction(transaction) | CommandBody::Maintenance(transaction)) => {

@@ -150,6 +150,7 @@ impl KnownTables {
             }
             CommandBody::Cut(_)
             | CommandBody::Empty
+            | CommandBody::Tier(_)
             | CommandBody::Append(_)
             | CommandBody::Rewrite(_)
             | CommandBody::Upsert(..)

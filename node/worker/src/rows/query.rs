@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use raftduck_duckdb::{QueryError, QueryTable};
-use raftduck_engine::{Damage, QuerySpec, QueryStream, Readiness, ResultInfo, Store};
+use raftduck_engine::{Damage, QuerySpec, QueryStream, Readiness, ResultInfo, Store, Tiers};
 use raftduck_model::{LogIndex, PartitionId, Table, TableId};
 use raftduck_replica::{QueryAnswer, QueryOutcome, Statement};
 use raftduck_rows::batch::{self, Pieces};
@@ -64,6 +64,7 @@ pub(crate) async fn query(
         tables: statement.tables,
         partitions: Some(statement.partitions),
         query_tables: statement.temporary_tables.into_iter().map(|(table, rows)| QueryTable { table, rows }).collect(),
+        tiers: Tiers::Both,
         unapplied: statement.unapplied,
         visibility: statement.visibility,
         table_snapshots: statement.table_snapshots,
@@ -203,6 +204,7 @@ fn failure(error: &QueryError, damage: &Damage) -> store::QueryError {
         QueryError::Timeout => (Code::Resources, Resource::Time),
         QueryError::Memory(_) => (Code::Resources, Resource::Memory),
         QueryError::Altered(_) => (Code::CatalogChanged, Resource::Unknown),
+        QueryError::Location(_) => (Code::Location, Resource::Unknown),
         QueryError::Closing => (Code::NotReady, Resource::Unknown),
         // Another store has the rows, and the statement did not cause the damage.
         QueryError::Store(why) if damage.note(why) => (Code::NotReady, Resource::Unknown),

@@ -54,7 +54,8 @@ pub(crate) async fn usage(store: &Store, request: UsageRequest) -> Result<UsageR
     let usage = store.engine.usage(&tables, !request.rows_only).await;
     let tables = usage.map_err(|error| Status::unavailable(error.to_string()))?.into_iter().map(|(table, usage)| {
         let raftduck_engine::TableUsage { rows, table_bytes, history_bytes, index_bytes } = usage;
-        (table.0, TableUsage { rows, table_bytes, history_bytes, index_bytes })
+        let moved_bytes = store.engine.moved_size(table).bytes;
+        (table.0, TableUsage { rows, table_bytes, history_bytes, index_bytes, moved_bytes })
     });
     Ok(UsageResponse { partitions, tables: tables.collect() })
 }

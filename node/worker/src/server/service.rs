@@ -19,7 +19,7 @@ use raftduck_wire::proto::store::{
     KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame,
     QueryLogBatch, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest,
     ReadIndexResponse, ReadQueryLogRequest, TableSizeRequest, TableSizeResponse, TellCancelResponse,
-    TransferLeaderRequest, TransferLeaderResponse, UsageRequest, UsageResponse, VacuumRequest, VacuumResponse,
+    TiersRequest, TiersResponse, TransferLeaderRequest, TransferLeaderResponse, UsageRequest, UsageResponse, VacuumRequest, VacuumResponse,
     WatchKeysRequest, WatchRequest, WatchUpdate,
 };
 use tonic::codegen::BoxStream;
@@ -218,10 +218,15 @@ impl store_server::Store for StoreService {
     }
 
     async fn table_size(&self, request: Request<TableSizeRequest>) -> Result<Response<TableSizeResponse>, Status> {
-        let size = self.store()?.engine.table_size(TableId(request.into_inner().table)).await;
+        let (engine, table) = (&self.store()?.engine, TableId(request.into_inner().table));
+        let (size, moved) = (engine.table_size(table).await, engine.moved_size(table));
         let TableSize { bytes, rows, distinct } = size.map_err(|error| Status::unavailable(error.to_string()))?;
         let distinct = distinct.into_iter().map(|(column, count)| (column.0, count)).collect();
-        Ok(Response::new(TableSizeResponse { bytes, rows, distinct }))
+        Ok(Response::new(TableSizeResponse { bytes, rows, distinct, moved_bytes: moved.bytes, moved_rows: moved.rows }))
+    }
+
+    async fn tiers(&self, request: Request<TiersRequest>) -> Result<Response<TiersResponse>, Status> {
+        Ok(Response::new(calls::tiers(self.member()?, request.into_inner()).await))
     }
 
     async fn usage(&self, request: Request<UsageRequest>) -> Result<Response<UsageResponse>, Status> {

@@ -4,6 +4,8 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use raftduck_model::LogThrottle;
@@ -18,6 +20,9 @@ const SPENT_PERCENT: u64 = 96;
 const TIGHT_FREE: u64 = 16 << 30;
 const FULL_FREE: u64 = 4 << 30;
 const SPENT_FREE: u64 = 2 << 30;
+/// With less room than this, and than so small a part of the volume, old rows must not come faster than they move out.
+const CROWDED_FREE: u64 = 32 << 30;
+const CROWDED_DIVISOR: u64 = 2;
 /// The time between two checks. In that time, 4 clients that write 50 MB/s each use no more than the levels leave.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -27,6 +32,7 @@ pub(crate) async fn watch(
     folder: std::path::PathBuf,
     reusable: impl Fn() -> u64,
     sender: watch::Sender<Space>,
+    is_crowded: &AtomicBool,
     changed: impl Fn(),
 ) {
     let folder = Arc::new(folder);
@@ -39,7 +45,8 @@ pub(crate) async fn watch(
                 if unknown.end() {
                     tracing::info!("the volume's free space is known again");
                 }
-                let now = level(total, free, reusable());
+                let (now, room) = (level(total, free, reusable()), free + reusable());
+                is_crowded.store(now != Space::Enough || room < CROWDED_FREE.min(total / CROWDED_DIVISOR), Relaxed);
                 match now {
                     Space::Enough => {
                         if shortage.end() {

@@ -137,8 +137,13 @@ impl Run {
 
 /// The SQL for the memory that a row takes. A sum with `+` would nest too deeply for a wide table.
 pub(in crate::apply) fn row_bytes(table: &Table) -> String {
+    row_bytes_of(table, |place| physical_column(table, place))
+}
+
+/// The same, given the SQL for the column at each position.
+pub(crate) fn row_bytes_of(table: &Table, value: impl Fn(usize) -> String) -> String {
     let sizes = table.columns.iter().enumerate();
-    let sizes = sizes.filter_map(|(place, column)| content_bytes(&physical_column(table, place), &column.kind));
+    let sizes = sizes.filter_map(|(place, column)| content_bytes(&value(place), &column.kind));
     let sizes: String = sizes.map(|size| format!(", {size}")).collect();
     let fixed = HIDDEN_BYTES + VALUE_BYTES * table.columns.len();
     format!("list_sum([{fixed}{sizes}])::BIGINT")

@@ -12,6 +12,7 @@ use crate::apply::Applier;
 use crate::apply::plan::{DecodedEntry, TransactionPlan};
 
 /// The other transactions with unsettled writes to an entry's table and partition, each with its first stamp.
+#[derive(Default)]
 pub(super) struct Unsettled(BTreeMap<Slot, (TxnId, Stamp)>);
 
 impl Unsettled {
@@ -52,6 +53,12 @@ impl Applier {
             return Ok(None);
         };
         let unsettled = Unsettled::of(&self.plan(slice::from_ref(entry)), 0, entry);
+        let slices = self.shared.partitions.get(part).slices(table);
+        let of_slices =
+            || slices.iter().filter(|slice| slice.may_have(&change.gone)).filter_map(|slice| slice.deleted_by);
+        if let Some(deleter) = unsettled.writer(of_slices) {
+            return Ok(Some(deleter));
+        }
         let Some(since) = unsettled.since().filter(|_| self.catalog.learned.has_past(table)) else {
             return Ok(None);
         };

@@ -33,7 +33,7 @@ const VALUE_BYTES: u64 = 8;
 /// What a table takes in all partitions of a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TableUsage {
-    /// Its applied rows, including those of open transactions.
+    /// Its applied rows, including moved ones and those of open transactions.
     pub rows: u64,
     /// An estimate of the space of these rows, including those that no checkpoint has yet.
     pub table_bytes: u64,
@@ -128,7 +128,7 @@ impl Store {
             let hidden_bytes = share(bytes, counts.hidden, rows).unwrap_or_default();
             let past_bytes = estimate(counts.past_file().and_then(|file| samples.get(&file)), counts.past, row_bytes);
             let usage = TableUsage {
-                rows: counts.live + counts.buffered,
+                rows: counts.live + counts.buffered + self.moved_size(table).rows,
                 table_bytes: bytes.saturating_sub(hidden_bytes),
                 history_bytes: hidden_bytes + past_bytes,
                 index_bytes: index_bytes.get(&table).copied().unwrap_or_default(),

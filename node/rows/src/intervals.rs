@@ -6,7 +6,7 @@ use arrow::array::{Array, ArrayData, ArrayRef, IntervalMonthDayNanoArray, String
 use arrow::datatypes::{DataType, FieldRef, IntervalMonthDayNano};
 use arrow::error::ArrowError;
 
-pub(crate) fn to_text(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+pub fn to_text(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     let text = |IntervalMonthDayNano { months, days, nanoseconds }| {
         format!("{months} months {days} days {} microseconds", nanoseconds / 1_000)
     };
@@ -18,7 +18,7 @@ pub(crate) fn to_text(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
 }
 
 /// Parses the texts at the places where `kind` has intervals.
-pub(crate) fn from_text(column: &ArrayRef, kind: &DataType) -> Result<ArrayRef, ArrowError> {
+pub fn from_text(column: &ArrayRef, kind: &DataType) -> Result<ArrayRef, ArrowError> {
     let invalid = || ArrowError::ParseError("an interval is invalid".to_owned());
     let convert = |data: ArrayData| {
         let texts = (*data.data_type() == DataType::Utf8).then(|| StringArray::from(data)).ok_or_else(invalid)?;

@@ -1,0 +1,155 @@
+//! A partition's leader moves old rows to files, and brings back those that a statement changes. See
+//! [`raftduck_model::tier`].
+
+pub(crate) mod mover;
+mod policy;
+pub(crate) mod progress;
+pub(crate) mod recall;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use raftduck_consensus::group::COMMAND_BYTES;
+use raftduck_consensus::machine::ApplyWaiter;
+use raftduck_model::tier::{self, File, FileName, OldRows, Slice, Slices, TierChange};
+use raftduck_model::{Command, CommandBody, LogIndex, LogTime, PartitionId, RowIds, Table, TableId};
+use tokio::time::timeout;
+
+use crate::local_replica::LocalReplica;
+use crate::member::Member;
+use crate::rows::{Decision, PartitionRows, Range, decided};
+use crate::space::{may_propose, space_for};
+
+/// How long an entry may take until it is applied here.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The files of a store's rows. An error is a whole message for people.
+pub trait Tier: Send + Sync {
+    /// As they are applied.
+    fn slices(&self, partition: PartitionId, table: TableId) -> Slices;
+
+    /// No applied write of an open transaction to the table has an `_idx` up to this one. None if the partition does not
+    /// have the table.
+    fn settled(&self, partition: PartitionId, table: TableId) -> Option<u64>;
+
+    fn sizes(&self) -> FileSizes;
+
+    /// Whether the volume would soon be full if old rows came faster than they leave.
+    fn is_crowded(&self) -> bool;
+
+    /// How long a leader waits between two searches for old rows at least.
+    fn pause(&self) -> Duration;
+
+    /// Their number, up to `most`.
+    fn count<'a>(&'a self, old: &'a OldRows, most: u64) -> Outcome<'a, u64>;
+
+    /// Makes a file of at most `most` of them. None if there are none.
+    fn encode_old<'a>(&'a self, old: &'a OldRows, most: u64, name: FileName) -> Outcome<'a, Option<NewFile>>;
+
+    /// The same for all rows of some slices, in this version of their table.
+    fn encode_slices<'a>(
+        &'a self,
+        partition: PartitionId,
+        table: &'a Table,
+        slices: Slices,
+        name: FileName,
+    ) -> Outcome<'a, Option<NewFile>>;
+
+    /// Returns once the file is durable.
+    fn upload<'a>(&'a self, name: &'a FileName, content: Bytes) -> Outcome<'a, ()>;
+
+    /// The position in the file, the `_idx` and the `_ord` of each of a slice's rows, in order.
+    fn ids<'a>(&'a self, slice: &'a Slice) -> Outcome<'a, Vec<(u32, (u64, u32))>>;
+
+    /// The rows at these positions for [`TierChange::recalled`], in pieces that each fit an entry, with their numbers.
+    fn read<'a>(&'a self, slice: &'a Slice, positions: &'a [u32]) -> Outcome<'a, Vec<(usize, Bytes)>>;
+}
+
+pub type Outcome<'a, T> = BoxFuture<'a, Result<T, String>>;
+
+/// The most that a file has.
+#[derive(Clone, Copy, Debug)]
+pub struct FileSizes {
+    pub rows: u64,
+    pub unpacked_bytes: u64,
+}
+
+/// One that is not uploaded yet.
+pub struct NewFile {
+    pub file: File,
+    pub ids: RowIds,
+    pub content: Bytes,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum TierError {
+    /// Something else has come first, or this replica no longer leads. A further attempt needs no pause.
+    #[error("the rows have changed meanwhile")]
+    Overtaken,
+    #[error("a volume of the partition is too full")]
+    Full,
+    #[error("{0}")]
+    Files(String),
+}
+
+impl From<String> for TierError {
+    fn from(message: String) -> Self {
+        Self::Files(message)
+    }
+}
+
+/// One partition that this store leads.
+#[derive(Clone, Copy)]
+pub(crate) struct Led<'a> {
+    pub member: &'a Member,
+    pub local: &'a LocalReplica,
+    pub rows: &'a dyn PartitionRows,
+    pub tier: &'a dyn Tier,
+}
+
+impl<'a> Led<'a> {
+    /// None for the meta group, and if the store has no files.
+    pub(crate) fn new(member: &'a Member, local: &'a LocalReplica) -> Option<Self> {
+        Some(Self { member, local, rows: local.rows.as_deref()?, tier: member.rows.tier()? })
+    }
+
+    pub(crate) fn partition(self) -> PartitionId {
+        PartitionId(self.local.id().0)
+    }
+
+    pub(crate) fn slices(self, table: TableId) -> Slices {
+        self.tier.slices(self.partition(), table)
+    }
+
+    /// Those that have slices.
+    pub(crate) fn tables(self) -> Vec<TableId> {
+        let next = |before: Option<&TableId>| {
+            let after = before.map_or_else(Vec::new, |table| tier::prefix(TableId(table.0 + 1)));
+            let found = self.rows.values(Range { prefix: &tier::SLICES, after: &after, limit: 1, bytes: 0 });
+            tier::table_of(&found.first()?.0)
+        };
+        std::iter::successors(next(None), |table| next(Some(table))).collect()
+    }
+
+    /// Returns the entry, once it has taken effect here.
+    async fn change(self, change: TierChange) -> Result<LogIndex, TierError> {
+        let (table, offloaded, body) = (change.table, change.offloaded.clone(), CommandBody::Tier(change));
+        let bytes = Command::new(LogTime::default(), body.clone()).encode().len();
+        if bytes > COMMAND_BYTES {
+            return Err(TierError::Files(format!("an entry for moved rows would take {bytes} bytes")));
+        }
+        let applied = async {
+            let permit = self.member.flow_control.acquire(table, bytes, Some(&offloaded)).await;
+            if !may_propose(space_for(&self.local.group, &self.member.space_now), bytes) {
+                return Err(TierError::Full);
+            }
+            let proposal = self.local.leadership().ok_or(TierError::Overtaken)?.propose(body);
+            let _waiter = ApplyWaiter::new(self.rows);
+            let Decision::Done { held: true, index } = decided(proposal).await else { return Err(TierError::Overtaken) };
+            permit.into_iter().for_each(|permit| self.member.flow_control.hold(self.local.id(), index, permit));
+            Ok(index)
+        };
+        timeout(ENTRY_TIMEOUT, applied).await.unwrap_or(Err(TierError::Overtaken))
+    }
+}
