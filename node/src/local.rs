@@ -50,6 +50,7 @@ pub(crate) async fn plan(
         caches_answers: true,
         spread_from: options.spread_from.map(|bytes| bytes.0),
         gateway_flags: Vec::new(),
+        worker_flags: Vec::new(),
         connections: Default::default(),
         gateway_variables: Vec::new(),
     })
@@ -58,13 +59,20 @@ pub(crate) async fn plan(
 /// Runs the command `dev`: serves until a signal.
 pub(crate) async fn dev(options: DevOptions, log_level: &str) -> anyhow::Result<()> {
     let stop = shutdown::on_signal()?;
-    let mut gateway_flags = options.locations.flags()?;
+    let worker_flags = options.locations.flags()?;
+    let mut gateway_flags = worker_flags.clone();
     gateway_flags.extend(options.archive.flags(&options.locations.locations(true)?)?);
     let (connections, gateway_variables) = (options.connections.settings()?, options.oidc.variables()?);
     let folder = options.data.map_or_else(data_folder::default_folder, Ok)?;
     let plan = plan(&options.local, &folder, log_level, &stop).await?;
-    let plan =
-        ClusterPlan { caches_answers: !options.no_result_cache, gateway_flags, connections, gateway_variables, ..plan };
+    let plan = ClusterPlan {
+        caches_answers: !options.no_result_cache,
+        gateway_flags,
+        worker_flags,
+        connections,
+        gateway_variables,
+        ..plan
+    };
     let mut local = LocalCluster::start(plan, &stop).await?;
     // The cluster serves even if nobody reads this.
     let _ = print_summary(&local.plan);

@@ -5,11 +5,12 @@ use std::panic::resume_unwind;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join3};
 use raftduck_cluster::control::Control;
 use raftduck_cluster::keys::changes;
 use raftduck_cluster::{catalog, query_log};
 use raftduck_duckdb::{FairQueue, QueuePermit};
+use raftduck_maintenance::dead_files::collect_dead_files;
 use raftduck_maintenance::retention::enforce_retention;
 use raftduck_maintenance::views::maintain_views;
 use raftduck_model::meta::Meta;
@@ -137,14 +138,17 @@ impl Gateway {
         }
     }
 
-    /// Runs the statements of the job queue, deletes expired rows and refreshes materialized views, until the gateway stops.
+    /// Runs the statements of the job queue and does all maintenance, until the gateway stops.
     pub fn run_jobs(self, exports: Option<PathBuf>) -> BoxFuture<'static, ()> {
         let (control, statements, bodies) = (self.control.clone(), self.statements.clone(), self.bodies.clone());
         let jobs = statements::run(Runner { control, statements, bodies, exports }.into(), self.stop.clone());
         Box::pin(async move {
             let retention = enforce_retention(&self.control, &self.statements, &self.bodies);
             let views = maintain_views(&self.control, &self.statements, &self.bodies);
-            tokio::join!(jobs, self.stop.run_until_cancelled(retention), self.stop.run_until_cancelled(views));
+            tokio::join!(
+                jobs,
+                self.stop.run_until_cancelled(join3(retention, views, collect_dead_files(&self.control)))
+            );
         })
     }
 

@@ -29,8 +29,8 @@ use raftduck_wire::proto::store::refused::Code;
 use raftduck_wire::proto::store::{
     AppendRequest, AppendResponse, AppliedRequest, AppliedResponse, KeysChanged, KeysRequest, KeysResponse,
     MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame, QueryRequest, QueueRequest,
-    QueueResponse, ReadIndexRequest, ReadIndexResponse, Refused, TiersRequest, TiersResponse, TransferLeaderRequest, TransferLeaderResponse,
-    WatchKeysRequest, WatchRequest, WatchUpdate,
+    QueueResponse, ReadIndexRequest, ReadIndexResponse, Refused, TiersRequest, TiersResponse, TransferLeaderRequest,
+    TransferLeaderResponse, WatchKeysRequest, WatchRequest, WatchUpdate,
 };
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -96,9 +96,11 @@ pub fn applied(member: &Member, request: AppliedRequest) -> BoxFuture<'_, Applie
     Box::pin(applied::applied(member, request))
 }
 
-/// What the partitions that this store leads have in files.
-pub fn tiers(member: &Member, request: TiersRequest) -> BoxFuture<'_, TiersResponse> {
-    Box::pin(tiers::tiers(member, request))
+/// What a partition that this store leads has in files.
+pub fn tiers(member: &Member, request: TiersRequest) -> BoxFuture<'_, Result<TiersResponse, Status>> {
+    Box::pin(
+        async move { tiers::tiers(member, request).await.ok_or_else(|| Status::unavailable("it has another leader")) },
+    )
 }
 
 /// Hands a group's leadership over to another store.

@@ -146,7 +146,9 @@ impl<'a> Led<'a> {
             }
             let proposal = self.local.leadership().ok_or(TierError::Overtaken)?.propose(body);
             let _waiter = ApplyWaiter::new(self.rows);
-            let Decision::Done { held: true, index } = decided(proposal).await else { return Err(TierError::Overtaken) };
+            let Decision::Done { held: true, index } = decided(proposal).await else {
+                return Err(TierError::Overtaken);
+            };
             permit.into_iter().for_each(|permit| self.member.flow_control.hold(self.local.id(), index, permit));
             Ok(index)
         };

@@ -82,6 +82,11 @@ pub(crate) struct WorkerOptions {
     /// Disk space for queries that exceed their memory [default and limit: a tenth of the volume].
     #[arg(long, env = "RAFTDUCK_SPILL", value_name = "BYTES", help_heading = "Resources")]
     pub spill: Option<ByteSize>,
+    #[command(flatten)]
+    pub locations: LocationOptions,
+    /// Disk space for the cache of moved rows [default: a tenth of the volume, and 20GiB at most].
+    #[arg(long, env = "RAFTDUCK_CACHE_SIZE", value_name = "BYTES", help_heading = "Object storage")]
+    pub cache_size: Option<ByteSize>,
     /// How large the Raft log may become while a store is away. Beyond that, the store has to copy its partitions when
     /// it returns. At most twice `--memory`; an entry counts for half a KiB at least.
     #[arg(long, env = "RAFTDUCK_LOG_SIZE", default_value = "2GiB", value_name = "BYTES", help_heading = "Resources")]
@@ -208,6 +213,15 @@ pub(crate) struct ControlOptions {
     pub connections: ConnectionOptions,
     #[command(flatten)]
     pub oidc: super::login::OidcOptions,
+    /// How long a file of moved rows stays once no table needs it, for running queries and snapshots of volumes.
+    #[arg(
+        long,
+        env = "RAFTDUCK_KEEP_DEAD_FILES",
+        default_value = "24h",
+        value_name = "TIME",
+        help_heading = "Object storage"
+    )]
+    pub keep_dead_files: Time,
     /// Lets backups and restores use any directory of this machine, besides the named locations.
     #[arg(long, env = "RAFTDUCK_BACKUP_ANYWHERE", help_heading = "Object storage")]
     pub backup_anywhere: bool,
@@ -282,6 +296,7 @@ impl ControlOptions {
                 busy_wait,
                 postgres_semantics: self.postgres_semantics,
                 keep_dropped: self.keep_dropped.0,
+                keep_dead_files: self.keep_dead_files.0,
                 min_spread_bytes: self.spread_from.map(|bytes| bytes.0),
                 min_exchange_bytes: self.exchange_from.map_or(limits.min_exchange_bytes, |bytes| bytes.0),
                 min_delegated_bytes: self.delegate_from.map_or(limits.min_delegated_bytes, |bytes| bytes.0),
@@ -334,6 +349,8 @@ impl WorkerOptions {
             history_bytes: history_bytes(self.watch_history, memory_bytes),
             history_age: self.watch_history_age.map_or(Duration::MAX, |age| age.0),
             answer_bytes: usize::try_from(self.answer_cache.0).unwrap_or(usize::MAX),
+            locations: self.locations.locations(false)?,
+            cache_bytes: self.cache_size.map(|bytes| bytes.0),
             timing: self.clocks.timing()?,
             level: self.level,
         })

@@ -59,8 +59,9 @@ pub(crate) struct ClusterPlan {
     pub caches_answers: bool,
     /// The gateway's `--spread-from`.
     pub spread_from: Option<u64>,
-    /// Further options of the gateway.
+    /// Further options of the gateway, and of each worker.
     pub gateway_flags: Vec<String>,
+    pub worker_flags: Vec<String>,
     pub connections: raftduck_control::ConnectionSettings,
     pub gateway_variables: Vec<(&'static str, raftduck_model::access::Secret)>,
 }
@@ -183,7 +184,7 @@ impl LocalCluster {
             .arg(self.plan.data_folder.volume(number));
         // A worker with an empty volume joins the others, even if it is the first one. Before the bootstrap, this
         // option has no effect.
-        command.arg("--join").arg(self.addresses());
+        command.arg("--join").arg(self.addresses()).args(&self.plan.worker_flags);
         if !self.plan.caches_answers {
             command.arg("--answer-cache=0");
         }

@@ -67,9 +67,10 @@ impl Files {
         Ok(self.0.locations.resolve(name, Purpose::Move)?)
     }
 
+    /// In one request, since a bucket keeps the parts of an upload that never ends.
     pub async fn upload(&self, name: &FileName, content: Bytes) -> Result<(), Error> {
         let bytes = content.len() as u64;
-        self.count(self.location(&name.location)?.put(&name.path, content).await)?;
+        self.count(self.location(&name.location)?.create(&name.path, content).await)?;
         self.0.traffic.lock().uploaded_bytes += bytes;
         Ok(())
     }

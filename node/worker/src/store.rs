@@ -24,7 +24,8 @@ use crate::rows::EngineRows;
 use crate::rows::given::KeptTables;
 use crate::rows::tier::EngineTier;
 use crate::volume::{
-    CACHE_FOLDER, EXCHANGE_FOLDER, INCOMING_FOLDER, LOG_FOLDER, ROWS_FOLDER, Records, SPILL_FOLDER, Volume, retry_while_locked, space,
+    CACHE_FOLDER, EXCHANGE_FOLDER, INCOMING_FOLDER, LOG_FOLDER, ROWS_FOLDER, Records, SPILL_FOLDER, Volume,
+    retry_while_locked, space,
 };
 
 /// Memory for recent log entries of all groups together. The limit is an eighth of DuckDB's memory if that is less.
@@ -106,7 +107,8 @@ impl Store {
         let (space_sender, space) = watch::channel(Space::Enough);
         let (is_crowded, is_eager) = (Arc::<AtomicBool>::default(), config.compaction == Compaction::Eager);
         let pause = if is_eager { EAGER_MOVE_PAUSE } else { MOVE_PAUSE };
-        let tier = EngineTier { engine: engine.clone(), files: files.clone(), is_crowded: Arc::clone(&is_crowded), pause };
+        let tier =
+            EngineTier { engine: engine.clone(), files: files.clone(), is_crowded: Arc::clone(&is_crowded), pause };
         tokio::spawn(stop.clone().run_until_cancelled_owned(limit_cache(files.clone(), cache_bytes, space.clone())));
         let member = Member::open(MemberParts {
             store: volume.store(),
@@ -136,7 +138,8 @@ impl Store {
         }
         let (folder, rows, changed) = (config.data.clone(), engine.clone(), member.groups_changed.clone());
         tokio::spawn(async move {
-            let watching = space::watch(folder, || rows.free_bytes(), space_sender, &is_crowded, || changed.send_replace(()));
+            let watching =
+                space::watch(folder, || rows.free_bytes(), space_sender, &is_crowded, || changed.send_replace(()));
             stop.run_until_cancelled(watching).await
         });
         Ok(Self { member, engine, files, records, exchanges, kept_tables: KeptTables::new(config.memory_bytes) })

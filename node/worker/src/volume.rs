@@ -41,7 +41,7 @@ pub(crate) const CACHE_FOLDER: &str = "cache";
 const META_FOLDER: &str = "meta";
 /// Everything that a store creates here besides its lock and its identity. It is set aside when the store is retired.
 /// Other files in the folder do not belong to the store.
-const DATA_NAMES: [&str; 10] = [
+const DATA_NAMES: [&str; 11] = [
     CLUSTER_FILE,
     REPLICAS_FILE,
     PASSED_FILE,

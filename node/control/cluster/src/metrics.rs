@@ -91,6 +91,14 @@ const ARCHIVE_FAILING: Definition =
     define(Kind::Gauge, "raftduck_archive_failing", NONE, "1 if the last attempt to archive failed.");
 const ARCHIVE_BYTES: Definition =
     define(Kind::Counter, "raftduck_archive_bytes_total", NONE, "Bytes of Parquet that this gateway has archived.");
+const DEAD_FILES_DELETED: Definition = define(
+    Kind::Counter,
+    "raftduck_dead_files_deleted_total",
+    NONE,
+    "Files of moved rows that this gateway has deleted, since nothing named them.",
+);
+const DEAD_FILES_FAILING: Definition =
+    define(Kind::Gauge, "raftduck_dead_files_failing", NONE, "1 if the last attempt to delete such files failed.");
 const SOURCE_LAG: Definition = define(
     Kind::Gauge,
     "raftduck_source_lag_seconds",
@@ -132,6 +140,8 @@ pub const DEFINITIONS: &[Definition] = &[
     ARCHIVE_INTERVAL,
     ARCHIVE_FAILING,
     ARCHIVE_BYTES,
+    DEAD_FILES_DELETED,
+    DEAD_FILES_FAILING,
     SOURCE_LAG,
     SOURCE_FAILING,
     FILE_ERRORS,
@@ -160,6 +170,8 @@ pub struct Metrics {
     archive_interval: Gauge,
     archive_failing: Gauge,
     archive_bytes: IntCounter,
+    pub dead_files_deleted: IntCounter,
+    pub dead_files_failing: Gauge,
     source_lag: GaugeVec,
     source_failing: GaugeVec,
     file_errors: Gauge,
@@ -200,6 +212,8 @@ impl Metrics {
             archive_interval: gauge(ARCHIVE_INTERVAL)?,
             archive_failing: gauge(ARCHIVE_FAILING)?,
             archive_bytes: add(&registry, IntCounter::new(ARCHIVE_BYTES.name, ARCHIVE_BYTES.help)?)?,
+            dead_files_deleted: add(&registry, IntCounter::new(DEAD_FILES_DELETED.name, DEAD_FILES_DELETED.help)?)?,
+            dead_files_failing: gauge(DEAD_FILES_FAILING)?,
             source_lag: gauges(SOURCE_LAG)?,
             source_failing: gauges(SOURCE_FAILING)?,
             file_errors: gauge(FILE_ERRORS)?,

@@ -219,6 +219,7 @@ impl From<ResultError> for StatementError {
             ResultError::Lost(why) => Self::NoQuorum(format!("the rows did not all come: {why}")),
             ResultError::Statement(why) => Self::statement(why),
             ResultError::Resources(why) => Self::Resources(why),
+            error @ ResultError::Location(_) => Self::Final(error.into()),
             ResultError::Timeout { millis, limit } => Self::Timeout { millis, limit },
             ResultError::Cancelled => Self::Cancelled,
         }
@@ -368,6 +369,7 @@ impl From<QueryError> for StatementError {
             QueryError::Busy | QueryError::Timeout | QueryError::Memory(_) | QueryError::Unread => {
                 Self::Resources(error.to_string())
             }
+            QueryError::Location(why) => ResultError::Location(why).into(),
             QueryError::Altered(_) => Self::CatalogChanged(error.to_string()),
             QueryError::Closing | QueryError::Store(_) => Self::Internal(error.to_string()),
         }

@@ -27,6 +27,7 @@ mod load;
 mod quarantine;
 pub(crate) mod size;
 mod snapshot;
+pub mod tiers;
 
 pub use answer_cache::CachedAnswer;
 pub(crate) use answer_cache::Question;
@@ -321,6 +322,7 @@ pub(crate) async fn first_rows(
 fn refusal(asked: &StatementRequest, error: QueryError, query: &StoreQuery<'_>) -> StoreRefusal {
     match error.code() {
         query_error::Code::SnapshotTooOld => StoreRefusal::Final(StatementError::SnapshotTooOld(error.detail)),
+        query_error::Code::Location => StoreRefusal::Final(ResultError::Location(error.detail).into()),
         query_error::Code::PremiseFailed => StoreRefusal::PremiseFailed,
         query_error::Code::Statement => StoreRefusal::Final(StatementError::statement(error.detail)),
         query_error::Code::CatalogChanged => StoreRefusal::Final(StatementError::CatalogChanged(error.detail)),
@@ -356,6 +358,7 @@ impl OpenAnswer {
                 Ok(Some(QueryFrame { frame: Some(query_frame::Frame::Error(error)) })) => Err(match error.code() {
                     query_error::Code::Statement => ResultError::Statement(error.detail),
                     query_error::Code::Resources => ResultError::Resources(error.detail),
+                    query_error::Code::Location => ResultError::Location(error.detail),
                     // Soon after an internal error of DuckDB, the store ends.
                     query_error::Code::Internal | query_error::Code::Unspecified => {
                         quarantine.store_ended(Instant::now());

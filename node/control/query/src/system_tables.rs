@@ -33,6 +33,7 @@ mod access;
 mod activity;
 mod definitions;
 mod listing;
+mod moved_rows;
 mod promql;
 mod sizes;
 
@@ -51,7 +52,15 @@ const PIECE_BYTES: usize = 1 << 20;
 /// Whether a statement may name a system table that shows the catalog.
 pub fn may_name_catalog(sql: &str) -> bool {
     let names = [INFORMATION_SCHEMA, "duckdb_", "dropped_tables", "materialized_views", ".macros", ".types"];
-    let mut names = names.into_iter().chain([".roles", ".grants", ".policies", ".tokens", ".audit_log", "table_sizes"]);
+    let mut names = names.into_iter().chain([
+        ".roles",
+        ".grants",
+        ".policies",
+        ".tokens",
+        ".audit_log",
+        "table_sizes",
+        "moved_rows",
+    ]);
     names.any(|name| mentions(sql, name))
 }
 
@@ -142,6 +151,7 @@ pub(crate) async fn send_rows(
             rows.send(lister.rows(listing)).await?;
         }
         Source::TableSizes => rows.send(Box::pin(sizes::rows(work, table)).await.into_iter().map(of)).await?,
+        Source::MovedRows => rows.send(Box::pin(moved_rows::rows(work, table)).await?.into_iter().map(of)).await?,
         Source::Access(listing) => rows.send(access::rows(work, listing).into_iter().map(of)).await?,
         Source::MaterializedViews => rows.send(Box::pin(work.view_statuses()).await?.into_iter().map(of)).await?,
         Source::Schedules => {

@@ -91,6 +91,9 @@ pub enum ResultError {
     /// The statement exceeds its memory limit or another resource limit.
     #[error("the result was cut off: {0}")]
     Resources(String),
+    /// It needs moved rows, which cannot be read.
+    #[error("the result was cut off: {0}")]
+    Location(String),
     #[error("the result was cut off after {millis} ms")]
     Timeout { millis: u64, limit: TimeLimit },
     #[error("the result was cut off: the query was cancelled")]
@@ -113,6 +116,8 @@ impl From<ResultError> for Problem {
             ResultError::Lost(why) => Self::no_leader(format!("the rows did not all come: {why}")),
             ResultError::Statement(why) => Self::new(Code::BadStatement, without_echo(&why)),
             ResultError::Resources(why) => Self::out_of_memory(why),
+            ResultError::Location(why) => Self::new(Code::LocationUnavailable, why)
+                .hint("a query whose condition excludes the moved rows by their time does not need their location"),
             ResultError::Timeout { millis, limit } => {
                 let (which, hint) = match limit {
                     TimeLimit::Request => (

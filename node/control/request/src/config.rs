@@ -106,6 +106,8 @@ pub struct Limits {
     pub min_span_rows: u64,
     /// How long a dropped table can be brought back.
     pub keep_dropped: Duration,
+    /// How long a file of moved rows stays after the last partition has named it.
+    pub keep_dead_files: Duration,
 }
 
 impl Default for Limits {
@@ -127,6 +129,7 @@ impl Default for Limits {
             min_delegated_bytes: 8 << 20,
             min_span_rows: 1 << 17,
             keep_dropped: Duration::from_secs(60 * 60),
+            keep_dead_files: Duration::from_secs(24 * 60 * 60),
         }
     }
 }

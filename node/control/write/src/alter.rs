@@ -197,6 +197,7 @@ pub async fn set_options(
     let meta = work.control.view().meta.clone();
     let table = meta.resolve(ObjectKind::Table, name, &work.search_path());
     work.authorize_definition(&table)?;
+    ddl::check_location(work, &changes)?;
     let is_skipped = if_exists && meta.table_named(&table).is_none();
     let op = CatalogOp::AlterTable { table, change: TableChange::SetOptions(changes) };
     ddl::apply(work, if is_skipped { Vec::new() } else { vec![op] }, DONE).await

@@ -10,8 +10,11 @@ use raftduck_model::catalog::{
 };
 use raftduck_model::hash::body_digest;
 use raftduck_model::meta::{Meta, MetaCommand, MetaReply};
+use raftduck_model::table_options::{MOVE_TO, OptionChanges};
 use raftduck_model::{Column, Distribution, Feature, Table};
+use raftduck_objects::Purpose;
 use raftduck_query::{Execution, StatementError, StatementRequest};
+use raftduck_request::caller::Role;
 use raftduck_request::meter::Stage;
 use raftduck_sql::head::{CreateTable, Existing, Placement, SequenceOptions};
 use raftduck_sql::{Dialect, redacted};
@@ -33,10 +36,23 @@ pub fn create(work: Execution<'_>, head: CreateTable) -> BoxFuture<'_, Result<Dd
             placement => partition_key(work.control, &placement, &table.columns)?.into(),
         };
         let table = table.with_options(&head.options)?;
+        check_location(work, &head.options)?;
         ops.extend(work.replacing(ObjectKind::Table, &name, head.existing));
         ops.push(CatalogOp::CreateTable { table: Box::new(table), if_not_exists: head.existing == Existing::Keep });
         apply(work, ops, "CREATE TABLE").await
     })
+}
+
+/// Fails unless the caller may have a table move its rows to the location that these options name.
+pub(crate) fn check_location(work: Execution<'_>, options: &OptionChanges) -> Result<(), StatementError> {
+    let Some(Some(location)) = options.get(MOVE_TO) else { return Ok(()) };
+    work.asked
+        .call
+        .bearer
+        .check_unlimited(Role::Write, "move rows to a location")
+        .map_err(StatementError::Forbidden)?;
+    let found = work.control.locations.resolve(location, Purpose::Move);
+    found.map(drop).map_err(|error| StatementError::Request(format!("move_to cannot be used: {error}")))
 }
 
 /// Determines the new table's [`Table::key`].

@@ -14,9 +14,9 @@ use crate::name::{DATABASE, NamePattern, QualifiedName, SchemaName};
 const CATALOG_SCHEMAS: [&str; 3] = ["information_schema", "pg_catalog", "system"];
 /// The tables of the schema `raftduck` whose rows depend on who asks.
 #[rustfmt::skip]
-const FILTERED_TABLES: [&str; 17] = [
-    "audit_log", "dropped_tables", "grants", "locks", "macros", "materialized_views", "policies", "queries",
-    "query_log", "roles", "sessions", "sources", "statements", "table_sizes", "tokens", "transactions", "types",
+const FILTERED_TABLES: [&str; 18] = [
+    "audit_log", "dropped_tables", "grants", "locks", "macros", "materialized_views", "moved_rows", "policies",
+    "queries", "query_log", "roles", "sessions", "sources", "statements", "table_sizes", "tokens", "transactions", "types",
 ];
 const MONITORING_TABLES: [&str; 2] = ["partitions", "stores"];
 

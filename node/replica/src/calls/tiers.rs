@@ -1,33 +1,23 @@
-//! The call Tiers: what the partitions that this store leads have in files.
+//! The call Tiers: what a partition has in files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use futures::future::join_all;
 use raftduck_consensus::machine::ApplyWaiter;
 use raftduck_model::tier::{FileName, UPLOAD};
 use raftduck_model::{GroupId, TableId};
-use raftduck_wire::proto::store::{MovedFile, MovedRows, PartitionTiers, TiersRequest, TiersResponse};
-use tokio::time::timeout;
+use raftduck_wire::proto::store::{MovedFile, MovedRows, TiersRequest, TiersResponse};
 
 use crate::member::Member;
 use crate::tier::Led;
 
-/// How long a partition may take to apply all that is committed, and to count.
-const PATIENCE: Duration = Duration::from_secs(20);
-
-pub(super) async fn tiers(member: &Member, request: TiersRequest) -> TiersResponse {
-    let partitions = request.partitions.iter().map(|id| timeout(PATIENCE, partition(member, GroupId(*id), &request)));
-    TiersResponse { partitions: join_all(partitions).await.into_iter().flatten().flatten().collect() }
-}
-
-async fn partition(member: &Member, group: GroupId, request: &TiersRequest) -> Option<PartitionTiers> {
-    let local = member.group(group)?;
+/// None unless this store leads the partition.
+pub(super) async fn tiers(member: &Member, request: TiersRequest) -> Option<TiersResponse> {
+    let local = member.group(GroupId(request.partition))?;
     let (led, index) = (Led::new(member, &local)?, local.read_index().await?);
     let waiter = ApplyWaiter::new(led.rows);
     local.group.wait_applied(index).await.ok()?;
     drop(waiter);
-    let mut answer = PartitionTiers { partition: group.0, ..PartitionTiers::default() };
+    let mut answer = TiersResponse::default();
     if request.lists_files {
         answer.files = files(led);
     } else {
@@ -52,7 +42,8 @@ async fn tables(led: Led<'_>, counts_pending: bool) -> Vec<MovedRows> {
     for table in led.tables().iter().filter_map(|id| meta.tables.get(id)) {
         for slice in led.slices(table.id).iter().filter(|slice| slice.deleted_by.is_none()) {
             let (sum, rows) = (all.entry((table.id, slice.file.name.location.clone())).or_default(), slice.rows.into());
-            (sum.files, sum.rows, sum.bytes) = (sum.files + 1, sum.rows + rows, sum.bytes + slice.share(slice.file.bytes));
+            (sum.files, sum.rows, sum.bytes) =
+                (sum.files + 1, sum.rows + rows, sum.bytes + slice.share(slice.file.bytes));
             sum.pending_rows += if led.is_misplaced(table, slice) { rows } else { 0 };
         }
     }

@@ -40,9 +40,8 @@ pub(crate) async fn run(member: Arc<Member>) {
     let Some(tier) = member.rows.tier() else { return std::future::pending().await };
     loop {
         let (meta, replicas) = (watch.latest(), member.replicas());
-        let is_led = |partition: PartitionId| {
-            replicas.iter().any(|local| local.id().0 == partition.0 && local.is_ready())
-        };
+        let is_led =
+            |partition: PartitionId| replicas.iter().any(|local| local.id().0 == partition.0 && local.is_ready());
         member.tiering.retain(is_led, |table| meta.tables.contains_key(&table));
         let tiered = BTreeSet::from_iter(meta.tables.values().filter(|it| it.tiering().is_some()).map(|it| it.id));
         let led = replicas.iter().filter(|local| local.is_ready()).filter_map(|local| Led::new(&member, local));
@@ -128,9 +127,12 @@ impl Led<'_> {
             search.clone()
         });
         let (now, pause, is_crowded) = (Instant::now(), self.tier.pause(), self.tier.is_crowded());
-        let Some(tiering) = table.tiering().filter(|_| search.next.is_none_or(|next| next <= now)) else { return Ok(false) };
+        let Some(tiering) = table.tiering().filter(|_| search.next.is_none_or(|next| next <= now)) else {
+            return Ok(false);
+        };
         let Some(old) = self.old_rows(table) else { return Ok(false) };
-        let (full, wait) = (self.tier.sizes().rows, (tiering.age / REMAINDERS).clamp(pause, MAX_REMAINDER_WAIT.min(600 * pause)));
+        let (full, wait) =
+            (self.tier.sizes().rows, (tiering.age / REMAINDERS).clamp(pause, MAX_REMAINDER_WAIT.min(600 * pause)));
         let (found, small) = (self.tier.count(&old, full).await?, full.div_ceil(SMALL_FILE_DIVISOR));
         let is_behind = found >= if is_crowded { small } else { full };
         if !is_behind && (found == 0 || search.next_remainder.is_some_and(|next| now < next)) {
@@ -162,7 +164,8 @@ impl Led<'_> {
         let (version, name) = (Arc::new(table.at(table.version)), self.new_name(table)?);
         self.announce(&version).await?;
         let new = self.tier.encode_slices(self.partition(), &version, Arc::clone(slices), name).await?;
-        let (old, found) = (Vec::from_iter(slices.iter().map(|it| Slice::clone(it))), new.as_ref().map_or(0, |it| it.file.rows));
+        let (old, found) =
+            (Vec::from_iter(slices.iter().map(|it| Slice::clone(it))), new.as_ref().map_or(0, |it| it.file.rows));
         if old.iter().all(|slice| slice.is_counted) && old.iter().map(|slice| slice.rows).sum::<u32>() != found {
             return Err(unexpected_rows(&old[0]));
         }
@@ -187,7 +190,8 @@ impl Led<'_> {
         }
         let checked = checks::set_schema(&*self.member.rows, table, self.space(), Instant::now() + ENTRY_TIMEOUT);
         checked.await.map_err(|refused| refused.detail)?;
-        let proposal = self.local.leadership().ok_or(TierError::Overtaken)?.propose(CommandBody::SetSchema(Table::clone(table)));
+        let proposal =
+            self.local.leadership().ok_or(TierError::Overtaken)?.propose(CommandBody::SetSchema(Table::clone(table)));
         let _waiter = ApplyWaiter::new(self.rows);
         let _ = timeout(ENTRY_TIMEOUT, decided(proposal)).await;
         self.rows.has_schema(table.id, table.version).then_some(()).ok_or(TierError::Overtaken)

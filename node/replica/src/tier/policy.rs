@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftduck_model::{ColumnType, Table};
 use raftduck_model::bounds::Value;
 use raftduck_model::tier::{Slice, Slices};
+use raftduck_model::{ColumnType, Table};
 
 use super::FileSizes;
 
@@ -83,9 +83,9 @@ fn is_outdated(table: &Table, slice: &Slice, now: u64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use raftduck_model::Column;
     use raftduck_model::bounds::Bounds;
     use raftduck_model::tier::{File, FileName};
-    use raftduck_model::Column;
 
     use super::*;
 
@@ -94,22 +94,26 @@ mod tests {
 
     fn table(options: &[(&str, &str)]) -> Table {
         let options = options.iter().map(|(name, value)| (name.to_string(), Some(value.to_string()))).collect();
-        Table { columns: vec![Column::new("day", ColumnType::Date)], ..Table::default() }.with_options(&options).unwrap()
+        Table { columns: vec![Column::new("day", ColumnType::Date)], ..Table::default() }
+            .with_options(&options)
+            .unwrap()
     }
 
     /// Its newest row is of day 10.
     fn slice(rows: u32) -> Slice {
-        let (name, bounds) = (FileName { location: "cold".into(), path: "f".into() }, vec![(0, Bounds::between(0, 10))]);
+        let (name, bounds) =
+            (FileName { location: "cold".into(), path: "f".into() }, vec![(0, Bounds::between(0, 10))]);
         Slice::whole(File { name, rows, bounds, ..File::default() })
     }
 
     #[test]
     fn files_follow_the_options_and_lose_their_dead_rows() {
-        let next = |options: &[(&str, &str)], slice: Slice| match upkeep(&table(options), &[slice.into()], SIZES, 20 * DAY) {
-            Some(Upkeep::Recall(_)) => "recall",
-            Some(Upkeep::Rewrite(_)) => "rewrite",
-            None => "stay",
-        };
+        let next =
+            |options: &[(&str, &str)], slice: Slice| match upkeep(&table(options), &[slice.into()], SIZES, 20 * DAY) {
+                Some(Upkeep::Recall(_)) => "recall",
+                Some(Upkeep::Rewrite(_)) => "rewrite",
+                None => "stay",
+            };
         let usual = [("move_after", "5 days"), ("move_to", "cold")];
         assert_eq!(next(&usual, slice(10)), "stay");
         assert_eq!(next(&[], slice(10)), "recall");

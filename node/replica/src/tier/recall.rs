@@ -30,7 +30,11 @@ impl Led<'_> {
     }
 
     /// Brings back the wanted rows of a slice. Returns whether it had any.
-    pub(super) async fn recall(self, slice: &Slice, is_wanted: &(dyn Fn((u64, u32)) -> bool + Sync)) -> Result<bool, TierError> {
+    pub(super) async fn recall(
+        self,
+        slice: &Slice,
+        is_wanted: &(dyn Fn((u64, u32)) -> bool + Sync),
+    ) -> Result<bool, TierError> {
         let (ids, table) = (self.ids(slice).await?, slice.file.table);
         let positions = Vec::from_iter(ids.iter().filter(|(_, id)| is_wanted(*id)).map(|(position, _)| *position));
         let mut left = Slice { rows: ids.len() as u32, is_counted: true, ..slice.clone() };

@@ -80,7 +80,8 @@ impl Tier for EngineTier {
             let (positions, mut ids) = (group.positions()?, Vec::new());
             for rows in group.batches()? {
                 let rows = rows?;
-                let (indexes, places) = (rows.column(0).as_primitive::<UInt64Type>(), rows.column(1).as_primitive::<UInt32Type>());
+                let (indexes, places) =
+                    (rows.column(0).as_primitive::<UInt64Type>(), rows.column(1).as_primitive::<UInt32Type>());
                 ids.extend(indexes.values().iter().copied().zip(places.values().iter().copied()));
             }
             Ok(positions.into_iter().zip(ids).collect())
@@ -118,9 +119,15 @@ impl EngineTier {
     }
 }
 
-async fn encode(name: FileName, table: &Table, rows: Result<RecordBatch, QueryError>) -> Result<Option<NewFile>, String> {
+async fn encode(
+    name: FileName,
+    table: &Table,
+    rows: Result<RecordBatch, QueryError>,
+) -> Result<Option<NewFile>, String> {
     let (rows, table) = (rows.map_err(text)?, table.clone());
-    let Some(time) = table.tiering().map(|tiering| tiering.position).filter(|_| rows.num_rows() > 0) else { return Ok(None) };
+    let Some(time) = table.tiering().map(|tiering| tiering.position).filter(|_| rows.num_rows() > 0) else {
+        return Ok(None);
+    };
     let encoded = spawn_blocking(move || raftduck_tier::encode(name, &table, time, &rows)).await.map_err(text)?;
     encoded.map(|Encoded { file, ids, content }| Some(NewFile { file, ids, content })).map_err(text)
 }

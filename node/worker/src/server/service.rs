@@ -18,9 +18,9 @@ use raftduck_wire::proto::store::{
     IdentifyRequest, IdentifyResponse, InviteRequest, InviteResponse, JoinRequest, JoinResponse, KeysChanged,
     KeysRequest, KeysResponse, MetaRequest, MetaResponse, MultiplexRequest, MultiplexResponse, QueryFrame,
     QueryLogBatch, QueryRequest, QueueRequest, QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest,
-    ReadIndexResponse, ReadQueryLogRequest, TableSizeRequest, TableSizeResponse, TellCancelResponse,
-    TiersRequest, TiersResponse, TransferLeaderRequest, TransferLeaderResponse, UsageRequest, UsageResponse, VacuumRequest, VacuumResponse,
-    WatchKeysRequest, WatchRequest, WatchUpdate,
+    ReadIndexResponse, ReadQueryLogRequest, TableSizeRequest, TableSizeResponse, TellCancelResponse, TiersRequest,
+    TiersResponse, TransferLeaderRequest, TransferLeaderResponse, UsageRequest, UsageResponse, VacuumRequest,
+    VacuumResponse, WatchKeysRequest, WatchRequest, WatchUpdate,
 };
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -226,7 +226,7 @@ impl store_server::Store for StoreService {
     }
 
     async fn tiers(&self, request: Request<TiersRequest>) -> Result<Response<TiersResponse>, Status> {
-        Ok(Response::new(calls::tiers(self.member()?, request.into_inner()).await))
+        calls::tiers(self.member()?, request.into_inner()).await.map(Response::new)
     }
 
     async fn usage(&self, request: Request<UsageRequest>) -> Result<Response<UsageResponse>, Status> {

@@ -530,9 +530,9 @@ fn part_result(track: PendingPart) -> PartResult {
             Err(Failure::Unknown)
         }
         // A full store may refuse although an earlier attempt was written, which it has not applied yet.
-        State::Failed(PermanentFailure::DiskFull(_) | PermanentFailure::MemoryFull(_)) if track.uncertain => {
-            Err(Failure::Unknown)
-        }
+        State::Failed(
+            PermanentFailure::DiskFull(_) | PermanentFailure::MemoryFull(_) | PermanentFailure::Location(_),
+        ) if track.uncertain => Err(Failure::Unknown),
         // An earlier attempt may still arrive, and find the key free.
         State::Failed(PermanentFailure::DuplicateKey { .. }) if track.uncertain && track.part.gone.is_empty() => {
             Err(Failure::Unknown)

@@ -47,6 +47,9 @@ pub enum PermanentFailure {
     /// The store has no memory for more keys.
     #[error("{0}")]
     MemoryFull(String),
+    /// It deletes moved rows, which cannot be read.
+    #[error("{0}")]
+    Location(String),
     /// The store cannot parse the part, because of a bug on our side.
     #[error("its leader cannot read the rows: {0}")]
     Invalid(String),
@@ -139,6 +142,7 @@ pub(super) fn interpret(outcome: Option<Outcome>) -> NextStep {
             Code::TxnEnded => NextStep::Failed(PermanentFailure::TxnEnded),
             Code::DiskFull => NextStep::Failed(PermanentFailure::DiskFull(refused.detail)),
             Code::MemoryFull => NextStep::Failed(PermanentFailure::MemoryFull(refused.detail)),
+            Code::Location => NextStep::Failed(PermanentFailure::Location(refused.detail)),
             Code::Invalid => NextStep::Failed(PermanentFailure::Invalid(refused.detail)),
             // Also a code that only newer stores know: it is unknown whether the part was written, so it is sent again
             // under its key.

@@ -126,6 +126,7 @@ fn refused(error: &AppendError, partition: PartitionId, reason: &PermanentFailur
         PermanentFailure::DiskFull(_) => Problem::new(Code::DiskFull, detail)
             .hint("wait a few seconds for a store with more space to take over, or give the workers larger volumes"),
         PermanentFailure::MemoryFull(_) => Problem::new(Code::MemoryFull, detail),
+        PermanentFailure::Location(_) => Problem::new(Code::LocationUnavailable, detail),
         PermanentFailure::KeyUnknown | PermanentFailure::TxnEnded | PermanentFailure::Invalid(_) => {
             Problem::internal(anyhow::Error::msg(detail).as_ref())
         }

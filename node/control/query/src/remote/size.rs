@@ -163,7 +163,8 @@ impl TableSizes {
             let whole = |of: fn(&TableSizeResponse) -> u64| {
                 (answers().map(of).sum::<u64>() * all).checked_div(copies * answers().count() as u64)
             };
-            let (bytes, rows) = (whole(|answer| answer.bytes), whole(|answer| answer.rows).unwrap_or_default());
+            let bytes = whole(|answer| answer.bytes + answer.moved_bytes);
+            let rows = whole(|answer| answer.rows + answer.moved_rows).unwrap_or_default();
             let statistics = answers().max_by_key(|answer| answer.rows).map(|answer| extrapolate(answer, rows, key));
             let mut sizes = self.0.lock();
             let Some(entry) = sizes.get_mut(&table) else { return };
@@ -228,7 +229,12 @@ mod tests {
 
     #[test]
     fn other_stores_have_further_values_of_the_key_and_of_nearly_unique_columns() {
-        let answer = TableSizeResponse { bytes: 1, rows: 1_000, distinct: [(0, 50), (1, 50), (2, 1_100)].into() };
+        let answer = TableSizeResponse {
+            bytes: 1,
+            rows: 1_000,
+            distinct: [(0, 50), (1, 50), (2, 1_100)].into(),
+            ..Default::default()
+        };
         let statistics = extrapolate(&answer, 4_000, Some(ColumnId(0)));
         assert_eq!(statistics.distinct.into_values().collect::<Vec<_>>(), [200, 50, 4_000]);
     }

@@ -21,6 +21,7 @@ pub(crate) enum Source {
     Sources,
     MaterializedViews,
     TableSizes,
+    MovedRows,
     Catalog(Listing),
     Access(AccessListing),
 }
@@ -252,7 +253,13 @@ const TABLES: &[SystemTable] = &[
         "table_sizes",
         Source::TableSizes,
         "table_id BIGINT, schema_name, table_name, rows BIGINT, table_bytes BIGINT, history_bytes BIGINT, \
-         index_bytes BIGINT, total_bytes BIGINT, all_replicas_bytes BIGINT",
+         index_bytes BIGINT, total_bytes BIGINT, all_replicas_bytes BIGINT, moved_bytes BIGINT",
+    ),
+    own(
+        "moved_rows",
+        Source::MovedRows,
+        "table_id BIGINT, schema_name, table_name, location, files BIGINT, rows BIGINT, bytes BIGINT, \
+         pending_rows BIGINT, error",
     ),
 ];
 

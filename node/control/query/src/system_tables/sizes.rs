@@ -35,6 +35,7 @@ impl Relation<'_> {
             "index_bytes": sum(&|_, usage| usage.index_bytes),
             "total_bytes": sum(&|_, usage| usage.table_bytes + usage.history_bytes + usage.index_bytes),
             "all_replicas_bytes": sum(&|_, usage| usage.all_replicas_bytes),
+            "moved_bytes": sum(&|_, usage| usage.moved_bytes),
         })
     }
 }
@@ -80,7 +81,7 @@ fn materialized<'a>(catalog: &'a Catalog, rights: &Rights, view: MaterializedVie
 }
 
 /// Whether the caller may read all rows and columns of a relation that they see.
-fn may_read(catalog: &Catalog, rights: &Rights, name: &QualifiedName) -> bool {
+pub(super) fn may_read(catalog: &Catalog, rights: &Rights, name: &QualifiedName) -> bool {
     let on = Securable::relation(name);
     name.schema.is_temporary()
         || catalog.access.check(rights, &on, Privileges::SELECT).is_ok()

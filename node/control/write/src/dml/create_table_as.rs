@@ -236,6 +236,7 @@ impl InsertSelect<'_> {
         let QualifiedName { schema, name } = full.clone();
         let (version, distribution) = (SchemaVersion(1), key.into());
         let planned = Table { schema, name, version, columns, distribution, ..Table::default() };
+        ddl::check_location(self.work, &head.options)?;
         Ok(planned.with_options(&head.options)?)
     }
 

@@ -95,6 +95,8 @@ impl Worker {
             history_bytes: 8 << 20,
             history_age: Duration::MAX,
             answer_bytes: 4 << 20,
+            locations: Default::default(),
+            cache_bytes: None,
             timing: Timing::default(),
             name: "store".to_owned(),
             extra_routes: Default::default(),

@@ -24,7 +24,8 @@ pub(crate) struct Usage {
     pub table_bytes: u64,
     pub history_bytes: u64,
     pub index_bytes: u64,
-    /// The bytes of all copies together.
+    pub moved_bytes: u64,
+    /// The bytes of all copies on volumes together.
     pub all_replicas_bytes: u64,
 }
 
@@ -94,6 +95,7 @@ impl Coverage {
             table_bytes: scaled(|part| part.table_bytes, self.partitions),
             history_bytes: scaled(|part| part.history_bytes, self.partitions),
             index_bytes: scaled(|part| part.index_bytes, self.partitions),
+            moved_bytes: scaled(|part| part.moved_bytes, self.partitions),
             all_replicas_bytes: scaled(|part| part.table_bytes + part.history_bytes + part.index_bytes, self.replicas),
         }
     }

@@ -84,13 +84,14 @@ impl Pattern {
 }
 
 /// Their rows depend on who asks.
-const SYSTEM_TABLES: [&str; 9] = [
+const SYSTEM_TABLES: [&str; 10] = [
     "information_schema.*",
     "pg_catalog.*",
     "system.*",
     "raftduck.queries",
     "raftduck.query_log",
     "raftduck.table_sizes",
+    "raftduck.moved_rows",
     "raftduck.sessions",
     "raftduck.locks",
     "raftduck.statements",
