@@ -54,9 +54,10 @@ impl Store {
         let sql = format!(
             "SELECT _idx::BIGINT, (first + greatest(1, least({most}, n * {bytes} // size)))::BIGINT FROM (
                  SELECT _idx, min(_ord) AS first, count(*) AS n, sum({size}) AS size {rows} AND _idx <= {bound} GROUP BY _idx)
+             WINDOW writes AS (ORDER BY _idx)
              QUALIFY count(*) OVER writes = 1
                   OR count(*) OVER writes <= {MAX_WRITES} AND sum(n) OVER writes <= {most} AND sum(size) OVER writes <= {bytes}
-             WINDOW writes AS (ORDER BY _idx) ORDER BY _idx DESC LIMIT 1"
+             ORDER BY _idx DESC LIMIT 1"
         );
         let last = self.read(*partition, table, Tiers::Local, sql).await?;
         let [last, end] = [0, 1].map(|it| last.first().and_then(|row| first_number(row, it)).unwrap_or_default());
