@@ -22,6 +22,8 @@ pub struct Object {
 /// An object that is being read.
 pub struct Download {
     pub size: u64,
+    /// Changes with the object's content.
+    pub(crate) version: String,
     pub body: BoxStream<'static, Result<Bytes>>,
 }
 

@@ -3,7 +3,7 @@
 use std::fs::{self, File, Permissions, ReadDir};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,7 +90,8 @@ impl Backend for Directory {
     fn get(&self, key: String, range: Option<Range<u64>>) -> Call<'_, Download> {
         self.run(move |directory| {
             let mut file = directory.open(&key)?;
-            let size = file.metadata()?.len();
+            let found = file.metadata()?;
+            let (size, version) = (found.len(), format!("{} {}.{}", found.ino(), found.mtime(), found.mtime_nsec()));
             let Range { start, end } = range.unwrap_or(0..size);
             file.seek(SeekFrom::Start(start))?;
             let body = stream::try_unfold((file, end.min(size).saturating_sub(start)), |(mut file, left)| {
@@ -101,7 +102,7 @@ impl Backend for Directory {
                     Ok((length > 0).then(|| (Bytes::from(chunk), (file, left - length))))
                 })
             });
-            Ok(Download { size, body: body.boxed() })
+            Ok(Download { size, version, body: body.boxed() })
         })
     }
 

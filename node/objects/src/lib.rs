@@ -20,6 +20,6 @@ mod transport;
 
 pub use backend::{Download, Object};
 pub use error::{Error, Result};
-pub use location::{Location, Upload};
+pub use location::{Location, PinnedVersion, Upload};
 pub use locations::{Locations, Purpose};
 pub use setting::NamedLocation;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
@@ -55,6 +55,23 @@ impl Location {
         let download = self.download(path, Some(range.clone())).await?;
         if download.size < range.end {
             return Err(Error::Invalid(format!("{} ends before byte {}", self.url_of(path), range.end)));
+        }
+        self.collect(path, download, range.end - range.start).await
+    }
+
+    /// Like [`Self::get_range`], but fails if the object is no longer the one that `pin` was first used for.
+    pub async fn get_pinned(&self, path: &str, range: Range<u64>, pin: &PinnedVersion) -> Result<Bytes> {
+        let changed = || Error::Unavailable(format!("{} changed while it was read", self.url_of(path)));
+        if range.is_empty() || range.end > pin.size {
+            return Err(Error::Invalid(format!("{} has no bytes {range:?}", self.url_of(path))));
+        }
+        let download = match self.download(path, Some(range.clone())).await {
+            // A server refuses a range beyond the end.
+            Err(Error::Invalid(_)) if self.size(path).await.is_ok_and(|size| size != pin.size) => return Err(changed()),
+            download => download?,
+        };
+        if download.size != pin.size || *pin.version.get_or_init(|| download.version.clone()) != download.version {
+            return Err(changed());
         }
         self.collect(path, download, range.end - range.start).await
     }
@@ -139,8 +156,9 @@ impl Location {
     }
 
     async fn download(&self, path: &str, range: Option<Range<u64>>) -> Result<Download> {
-        let Download { size, body } = self.backend.get(self.key(path)?, range).await.map_err(self.naming(path))?;
-        Ok(Download { size, body: body.map_err(self.naming(path)).boxed() })
+        let Download { size, version, body } =
+            self.backend.get(self.key(path)?, range).await.map_err(self.naming(path))?;
+        Ok(Download { size, version, body: body.map_err(self.naming(path)).boxed() })
     }
 
     async fn collect(&self, path: &str, mut download: Download, size: u64) -> Result<Bytes> {
@@ -183,6 +201,19 @@ impl fmt::Display for Location {
 impl fmt::Debug for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Location").field(&self.url).finish()
+    }
+}
+
+/// The version of an object that is read in several ranges.
+pub struct PinnedVersion {
+    size: u64,
+    version: OnceLock<String>,
+}
+
+impl PinnedVersion {
+    /// For an object that was listed with this size.
+    pub fn new(size: u64) -> Self {
+        Self { size, version: OnceLock::new() }
     }
 }
 

@@ -18,8 +18,9 @@ pub(super) async fn start(bucket: &Bucket, path: Path, range: Option<Range<u64>>
     let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
     let found = bucket.store.get_opts(&path, options).await.map_err(|error| bucket.error(error))?;
     let (size, e_tag, rest) = (found.meta.size, found.meta.e_tag.clone(), found.range.clone());
+    let version = e_tag.clone().unwrap_or_else(|| found.meta.last_modified.to_string());
     let body = Body { bucket: bucket.clone(), path, e_tag, rest, chunks: found.into_stream(), has_advanced: false };
-    Ok(Download { size, body: stream::try_unfold(body, Body::next_chunk).boxed() })
+    Ok(Download { size, version, body: stream::try_unfold(body, Body::next_chunk).boxed() })
 }
 
 struct Body {
