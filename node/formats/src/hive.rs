@@ -20,16 +20,21 @@ pub fn hive_folder(column: &str, value: Option<&str>) -> String {
 
 /// The columns in the folders of a file's path, with their values. NULL is the empty text.
 pub(crate) fn columns(path: &str) -> Vec<Pair> {
+    hive_values(path).into_iter().map(|(name, value)| Pair { name, value: value.unwrap_or_default() }).collect()
+}
+
+/// The same, but NULL is none.
+pub fn hive_values(path: &str) -> Vec<(String, Option<String>)> {
     let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let (folders, _) = path.rsplit_once('/').unwrap_or_default();
-    let mut columns: Vec<Pair> = Vec::new();
+    let mut columns: Vec<(String, _)> = Vec::new();
     for (name, value) in
         folders.split('/').filter_map(|folder| folder.split_once('=')).filter(|(name, _)| !name.is_empty())
     {
         let is_null = matches!(value, NULL_VALUE | "NULL");
-        let pair = Pair { name: decoded(name), value: if is_null { String::new() } else { decoded(value) } };
-        columns.retain(|outer| !outer.name.eq_ignore_ascii_case(&pair.name));
-        columns.push(pair);
+        let name = decoded(name);
+        columns.retain(|(outer, _)| !outer.eq_ignore_ascii_case(&name));
+        columns.push((name, (!is_null).then(|| decoded(value))));
     }
     columns
 }

@@ -77,6 +77,12 @@ impl Input {
         self.is_compressed() == Ok(false) && self.content() == Ok(Content::Text)
     }
 
+    /// Whether it has only line ends, once it is decompressed.
+    pub fn is_blank(&self) -> Result<bool, IngestError> {
+        let first = self.reader()?.bytes().find(|byte| !matches!(byte, Ok(b'\r' | b'\n')));
+        Ok(first.transpose()?.is_none())
+    }
+
     /// Reads the bytes, decompressed.
     pub fn reader(&self) -> Result<Box<dyn BufRead>, IngestError> {
         Ok(decompressed(self.raw()?)?)

@@ -37,11 +37,13 @@ pub use compression::{MAX_WINDOW_LOG, decompressed, explain_window, window_bytes
 pub use detect::{Detected, Malformed, Request, detect, detect_batches};
 pub use error::{IngestError, MemoryReserver, ReserveError};
 pub use format::Format;
-pub use hive::hive_folder;
+pub use hive::{hive_folder, hive_values};
 pub use input::{Content, Input, Storage};
 pub use new_table::NewTable;
 pub use options::ReadOptions;
+pub use parse::arrow_types::convert;
 pub use parse::{MESSAGE_BYTES, ROWS_BYTES, check, read, read_within, reads_default};
+pub use partial_type::common_type;
 pub use preview::{PREVIEW_ROWS, preview};
 pub use records::{ChunkReader, Records, TextFormat};
 pub use syntax::Syntax;

@@ -164,6 +164,20 @@ impl ReadOptions {
         }
     }
 
+    /// Like [`Self::set`], but also takes the names that DuckDB has for options.
+    pub fn set_as_in_duckdb(&mut self, name: &str, text: &str) -> Result<(), IngestError> {
+        match (name, text.to_ascii_lowercase().as_str()) {
+            ("header", "true" | "1" | "on") => self.set("header_rows", "1"),
+            ("header", "false" | "0" | "off") => self.set("header_rows", "0"),
+            ("delimiter" | "delim" | "sep", _) => self.set("separator", text),
+            ("nullstr", _) => self.set("null", text),
+            ("dateformat", _) => self.set("date_format", text),
+            ("timestampformat", _) => self.set("timestamp_format", text),
+            ("auto_detect", "true" | "1") => Ok(()),
+            _ => self.set(name, text),
+        }
+    }
+
     /// The table's name for a column of the file. `None` if it is not loaded.
     pub(crate) fn column_name<'a>(&'a self, name: &'a str) -> Option<&'a str> {
         if self.exclude.iter().any(|excluded| excluded.eq_ignore_ascii_case(name)) {

@@ -128,6 +128,11 @@ impl PartialType {
     }
 }
 
+/// A type that holds the values of both.
+pub fn common_type(one: &ColumnType, other: &ColumnType) -> Option<ColumnType> {
+    PartialType::from(one.clone()).join(other.clone().into(), false).map(|joined| joined.kind())
+}
+
 /// A scalar type that holds the values of both.
 fn common(one: &ColumnType, other: &ColumnType) -> Option<ColumnType> {
     use ColumnType::{BigInt, Blob, Date, Decimal, Double, Float, HugeInt, Timestamp, UBigInt, Varchar};

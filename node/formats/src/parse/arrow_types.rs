@@ -236,6 +236,14 @@ fn lengths(values: &ArrayRef) -> Vec<usize> {
     offsets.map_or_else(|| vec![16; values.len()], |offsets| offsets.lengths().collect())
 }
 
+/// Converts an array to a column's type, if the column accepts its values.
+pub fn convert(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef, ArrowError> {
+    if !values_fit(array, kind, UnknownFields::Refused) {
+        return Err(ArrowError::CastError(format!("{} is no {kind}", array.data_type())));
+    }
+    converted(array, kind, UnknownFields::Refused)
+}
+
 /// Converts an array to its column's type. The error does not name the row.
 pub(super) fn converted(array: &ArrayRef, kind: &ColumnType, unknown: UnknownFields) -> Result<ArrayRef, ArrowError> {
     let strict = CastOptions { safe: false, ..CastOptions::default() };
