@@ -45,7 +45,7 @@ fn main() -> ExitCode {
     if matches!(cli.command, Command::QueryProcess) {
         // Runs before the logs and the runtime start, since the child's memory and standard streams belong to the
         // statement.
-        return raftduck_duckdb::run_child(raftduck_engine::try_table);
+        return raftduck_duckdb::run_child_with(raftduck_engine::try_table, Some(raftduck_files::DECODER));
     }
     // These commands call their own gateway, and have no flags for another one.
     let is_local = matches!(cli.command, Command::Demo(_) | Command::Dev(_) | Command::Bench(_));

@@ -42,8 +42,10 @@ pub use fair_queue::{FairQueue, QueuePause, QueuePermit};
 pub use fault::Fault;
 pub use given::QueryTable;
 pub use process::{
-    IdleProcess, ParquetFile, ProcessAnswer, ProcessError, ProcessGauge, ProcessLimits, ProcessMemory, ProcessPool,
-    ProcessShares, QueryProcess, missing_protections, parquet_rows, program, run_child,
+    Fetcher, FileDecoder, IdleProcess, MAX_RANGE_BYTES, OpenFiles, ParquetFile, PendingRange, ProcessAnswer,
+    ProcessError, ProcessGauge, ProcessLimits, ProcessMemory, ProcessPool, ProcessShares, QueryProcess, RemoteFiles,
+    inspect_files, missing_protections, parquet_batch_rows, parquet_metadata, parquet_rows, program, run_child,
+    run_child_with,
 };
 pub use profile::{Operator, Profile};
 pub use scanned::ScanStats;

@@ -18,6 +18,8 @@ mod arrow_view;
 mod checked;
 mod child;
 mod confine;
+mod fetch;
+mod files;
 mod gauge;
 mod keys;
 mod parent;
@@ -25,6 +27,7 @@ mod parquet_file;
 mod parquet_reader;
 mod pool;
 mod probe;
+mod remote;
 mod scratch_client;
 mod scratch_server;
 mod shares;
@@ -32,12 +35,16 @@ mod streaming;
 mod tables;
 mod watchdog;
 
-pub use child::run_child;
+pub use child::{run_child, run_child_with};
+pub use fetch::{Fetcher, MAX_RANGE_BYTES};
+pub use files::{FileDecoder, OpenFiles, inspect_files};
 pub use gauge::ProcessGauge;
 pub use parent::{IdleProcess, ProcessAnswer, QueryProcess};
-pub use parquet_file::{ParquetFile, parquet_rows};
+pub use parquet_file::{ParquetFile, parquet_batch_rows, parquet_rows};
+pub use parquet_reader::parquet_metadata;
 pub use pool::ProcessPool;
 pub use probe::missing_protections;
+pub use remote::{PendingRange, RemoteFiles};
 pub(crate) use scratch_client::{RequestError, ScratchProcess, ScratchRequest};
 pub use shares::{ProcessMemory, ProcessShares};
 
@@ -46,7 +53,7 @@ use crate::fault::Fault;
 use crate::spill::SpillFolder;
 use raftduck_rows::batch;
 
-const VERSION: u32 = 8;
+const VERSION: u32 = 9;
 /// The longest frame: a batch, and the number of its table.
 const FRAME_BYTES: usize = batch::UNPACKED_BYTES + parent::TABLE_NUMBER_BYTES;
 
@@ -146,6 +153,13 @@ mod request_tag {
     pub(crate) const PROBE: u8 = 11;
     /// The statement is to be profiled.
     pub(crate) const PROFILE: u8 = 12;
+    /// Sent instead of HEAD: the child is to find the columns of the FILES that follow.
+    pub(crate) const INSPECT: u8 = 13;
+    /// Like TABLE, for one whose rows are in the FILES that follow.
+    pub(crate) const FILE_TABLE: u8 = 14;
+    pub(crate) const FILES: u8 = 15;
+    /// The response to FETCH.
+    pub(crate) const RANGE: u8 = 16;
 }
 
 /// The tags of frames from the child to the parent.
@@ -162,6 +176,8 @@ mod response_tag {
     pub(crate) const JSON: u8 = 7;
     /// The child is ready for the next statement, or for a scratch's first request.
     pub(crate) const READY: u8 = 8;
+    /// Asks for a range of a file. It may come between any other frames.
+    pub(crate) const FETCH: u8 = 9;
 }
 
 /// The path of the running program, which is valid even if its file was replaced since the start.

@@ -104,6 +104,8 @@ pub enum Feature {
     Promql,
     /// Views that call TimescaleDB's functions.
     TimescaleViews,
+    /// Views that read files.
+    FileViews,
     /// Workers take the call Load.
     DelegatedWrites,
     /// Workers have the functions for sketches, such as `percentile_agg`.
@@ -155,6 +157,7 @@ impl Feature {
             | Self::Promql
             | Self::JoinedRollups
             | Self::TimescaleViews
+            | Self::FileViews
             | Self::DelegatedWrites
             | Self::Sketches
             | Self::Tiering

@@ -74,8 +74,8 @@ pub(crate) fn refusal(name: &str) -> String {
     let reads_files = ["read_", "parquet_", "sniff_"].iter().any(|prefix| name.starts_with(prefix)) || name == "glob";
     if reads_files {
         return format!(
-            "{name} reads files, and statements read only tables: load the file with `raftduck ingest`, or POST it to \
-             /v1/tables/<table>/rows"
+            "{name} reads files, which only read_parquet, read_csv and read_json in FROM may do: use one of these, or \
+             load the file with `raftduck ingest`"
         );
     }
     format!("function {name} is not available: it reaches beyond the tables, which information_schema lists")

@@ -126,6 +126,7 @@ impl HeapBytes for Resolution {
             + self.lateral_views.heap_bytes()
             + self.names.heap_bytes()
             + self.promql_calls.iter().map(|call| format!("{call:?}").len()).sum::<usize>()
+            + self.file_tables.iter().map(|files| format!("{files:?}").len()).sum::<usize>()
     }
 }
 

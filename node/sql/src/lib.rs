@@ -20,6 +20,7 @@ mod clock;
 pub mod constraints;
 pub mod dump;
 pub mod expression;
+mod file_tables;
 mod functions;
 pub mod head;
 mod heap;
@@ -47,6 +48,7 @@ mod whole_rows;
 pub use bind::{bind, name, truncates_to_hours, unnamed_expressions};
 pub use check::{CheckError, Columns, StatementInfo, check};
 pub use clock::Clock;
+pub use file_tables::is_file_table;
 pub use head::{Change, Explain, HeadError, Insert, ParsedStatement, classify};
 pub use heap::HeapBytes;
 pub use limits::keep_limits;
@@ -64,8 +66,9 @@ pub use reduce::{
     not_a_row_value, read_indexed_expressions, split_incremental, without_states,
 };
 pub use resolve::{
-    Authority, BuiltInNames, Dialect, Environment, MetricTables, PromqlCall, Qualified, Resolution, qualify_condition,
-    qualify_new, qualify_stored, quote_stars, resolve, resolve_body, storage_path, view_path,
+    Authority, BuiltInNames, Dialect, Environment, FileCall, FileFormat, FileTable, MetricTables, PromqlCall,
+    Qualified, Resolution, qualify_condition, qualify_new, qualify_stored, quote_stars, resolve, resolve_body,
+    storage_path, view_path,
 };
 pub use tree::{Tree, TreeError};
 pub use whole_rows::narrow_whole_rows;

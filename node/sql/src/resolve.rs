@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use raftduck_model::access::Rights;
 use raftduck_model::catalog::{Catalog, Object, ObjectKind, QualifiedName, SearchPath};
-use raftduck_model::{ObjectId, Table, TableId, json_depth};
+use raftduck_model::{Column, ObjectId, Table, TableId, json_depth};
 
 use crate::ast::{Expr, Location, NodeMut, Query, Select, TableKind, TableRef, Visit};
 use crate::check::CheckError;
@@ -21,6 +21,7 @@ use crate::tree::{Tree, TreeError};
 mod changes;
 mod columns;
 mod expression;
+mod files;
 mod guard;
 mod lookup;
 mod macros;
@@ -30,6 +31,7 @@ mod relation;
 mod timescale;
 
 pub use columns::quote_stars;
+pub use files::{FileCall, FileFormat, FileTable};
 use lookup::Lookup;
 pub use lookup::{BuiltInNames, storage_path, view_path};
 pub use promql::{Authority, MetricTables, PromqlCall};
@@ -61,6 +63,8 @@ pub trait Environment: Dialect<Error: From<CheckError> + From<TreeError>> {
     fn system_table(&self, name: &QualifiedName) -> Option<Table>;
     /// The stored segments to read for an incremental materialized view.
     fn coverage(&self, view: ObjectId) -> Option<&Coverage>;
+    /// The columns of the files that a call names, once they are known.
+    fn file_columns(&self, call: &FileCall) -> Option<&[Column]>;
 }
 
 #[derive(Default, Debug)]
@@ -80,6 +84,8 @@ pub struct Resolution {
     /// The tables and views that it names, also through others.
     pub names: BTreeSet<String>,
     pub promql_calls: Vec<PromqlCall>,
+    /// While the environment lacks the columns of one of them, the tree is only good for finding these.
+    pub file_tables: Vec<FileTable>,
     /// Whether a function of TimescaleDB was rewritten.
     pub calls_timescale: bool,
 }
@@ -130,6 +136,7 @@ fn resolve_in<E: Environment>(
         names: BTreeSet::new(),
         readers,
         promql_calls: Vec::new(),
+        file_tables: Vec::new(),
         calls_timescale: false,
         filtered_tables: 0,
         expanding: Vec::new(),
@@ -145,6 +152,8 @@ fn resolve_in<E: Environment>(
     resolver.note_column_names(tree);
     resolver.part(tree)?;
     let is_changed = resolver.changes > 0;
+    // The query of a materialized view is also resolved only to check rights.
+    resolver.file_tables.retain(|files| resolver.tables.contains_key(&files.table));
     // Later steps must not know of hidden tables, not even by the name of a WITH clause.
     let tables = (is_changed || path.visible.is_some()).then(|| resolver.tables.into_values().collect());
     let has_trusted_states = !resolver.incremental_views.is_empty() && !resolver.has_user_states;
@@ -159,6 +168,7 @@ fn resolve_in<E: Environment>(
         is_guarded,
         names: resolver.names,
         promql_calls: resolver.promql_calls,
+        file_tables: resolver.file_tables,
         calls_timescale: resolver.calls_timescale,
     })
 }
@@ -180,6 +190,7 @@ struct Resolver<'a, E> {
     /// Those who read the materialized views around the current node. Their policies apply too.
     readers: Vec<Arc<Rights>>,
     promql_calls: Vec<PromqlCall>,
+    file_tables: Vec<FileTable>,
     calls_timescale: bool,
     /// How often policies have applied.
     filtered_tables: usize,
@@ -321,6 +332,9 @@ impl<'a, E: Environment> Resolver<'a, E> {
             }
             TableKind::Function(table) if table.function.as_call().is_some_and(|call| self.is_promql(call)) => {
                 return self.promql(node);
+            }
+            TableKind::Function(table) if table.function.as_call().is_some_and(|call| self.reads_files(call)) => {
+                return self.file_function(node);
             }
             TableKind::Function(_) => self.table_function(node),
             TableKind::Join(join) => {

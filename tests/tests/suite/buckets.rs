@@ -1,6 +1,6 @@
 //! Buckets that are strict or unreliable, or have keys from other programs.
 
-mod mock;
+pub(crate) mod mock;
 
 use std::fs;
 

@@ -18,6 +18,7 @@ mod diagnose;
 mod durability;
 mod encryption;
 mod expression_indexes;
+mod file_queries;
 mod flight;
 mod group_commit;
 mod history;

@@ -59,6 +59,7 @@ impl StatementRequest {
             max_rows: None,
             led_by: None,
             is_generated: false,
+            files: Default::default(),
             call: RequestContext { cancelled, room, bounds, caller, ..call },
             ..self.clone()
         }

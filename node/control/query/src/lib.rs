@@ -26,6 +26,7 @@ mod cache;
 mod defaults;
 mod describe;
 pub mod error;
+pub mod files;
 pub mod gather;
 pub mod hidden_columns;
 pub mod materialized;
@@ -82,6 +83,8 @@ const MAX_PUSHDOWNS: usize = 2;
 
 /// The most files that COPY statements read at the same time. Each takes disk space, a thread, and perhaps a process.
 const MAX_IMPORTS: usize = 2;
+/// The most processes that find the columns of files at the same time.
+const MAX_INSPECTIONS: usize = 4;
 
 /// State that all statements share, beside [`Control`].
 pub struct Statements {
@@ -109,6 +112,7 @@ pub struct Statements {
     rotation: AtomicUsize,
     pushdowns: Arc<Semaphore>,
     pub imports: Arc<Semaphore>,
+    inspections: FairQueue,
     /// The tokens file, whose users are listed with those of the catalog.
     pub tokens: Option<Auth>,
 }
@@ -160,6 +164,7 @@ impl Default for Statements {
             rotation: AtomicUsize::new(0),
             tokens: None,
             imports: Arc::new(Semaphore::new(MAX_IMPORTS)),
+            inspections: FairQueue::new(MAX_INSPECTIONS, 1),
             pushdowns: Arc::new(Semaphore::new(MAX_PUSHDOWNS)),
         }
     }

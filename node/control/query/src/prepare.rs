@@ -11,21 +11,24 @@ use raftduck_cluster::catalog::definitions::ScratchDialect;
 use raftduck_duckdb::Scratch;
 use raftduck_model::catalog::{NamePattern, QualifiedName, SearchPath};
 use raftduck_model::meta::Meta;
-use raftduck_model::{Feature, ObjectId, Table, TableId};
+use raftduck_model::{Column, Feature, ObjectId, Table, TableId};
 use raftduck_request::meter::StoreTrace;
 use raftduck_sql::ast::Visit;
 use raftduck_sql::materialized::{Coverage, table_with_row_ids};
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{
-    Authority, BuiltInNames, Clock, Columns, Dialect, Environment, HeapBytes, PromqlCall, Resolution, StatementInfo,
-    Tree, aggregates, bind, check, has_early_subqueries, keep_limits, keys, name, resolve, resolve_body, storage_path,
-    truncates_to_hours, unnamed_expressions, without_states,
+    Authority, BuiltInNames, Clock, Columns, Dialect, Environment, FileCall, HeapBytes, PromqlCall, Resolution,
+    StatementInfo, Tree, aggregates, bind, check, has_early_subqueries, keep_limits, keys, name, resolve, resolve_body,
+    storage_path, truncates_to_hours, unnamed_expressions, without_states,
 };
 
+use self::files::FileColumns;
 use crate::cache::MemorySize;
+use crate::files::in_place::ListedFiles;
 use crate::hidden_columns;
 use crate::{Execution, StatementError, system_tables};
 
+mod files;
 mod pivot;
 mod promql;
 pub mod spliced;
@@ -121,6 +124,7 @@ pub struct Query {
     /// Why it cannot run with its times or positions. It can be described with any, as with NULL for its parameters.
     pub unreadable: Option<StatementError>,
     pub promql_calls: Vec<PromqlCall>,
+    pub files: BTreeMap<TableId, Arc<ListedFiles>>,
 }
 
 impl Query {
@@ -198,29 +202,47 @@ impl<'a> Execution<'a> {
                 let own = own.map(|(_, table)| NamePattern { name: table.qualified_name(), is_prefix: false });
                 path.visible = path.visible.take().map(|visible| visible.iter().cloned().chain(own).collect());
             }
-            let is_zoned = self.asked.clock.offset.is_some();
-            let (version, key) = (catalog.catalog_version, format!("{names:?} {is_zoned} {}", without_comments(text)));
-            if let Some(parsed) = self.statements.parsed.get(&key, version) {
-                return Ok(self.noted(parsed));
+            let parsed = self.parse_with(text, catalog, &names, Vec::new()).await?;
+            // A macro's files need not exist before it is called.
+            if !parsed.reads_files() || matches!(names, Names::Body(_)) {
+                return Ok(parsed);
             }
-            let (sql, catalog, objects) = (text.to_owned(), catalog.clone(), self.asked.call.objects.clone());
-            let parse = move |scratch: &Scratch| {
-                let parsed = parse(scratch, &sql, &catalog, &names, is_zoned);
-                if let (Err(StatementError::Forbidden(_)), Names::Written(path) | Names::Body(path)) = (&parsed, names)
-                {
-                    // The audit log names all that it would have read.
-                    let names = Names::Written(SearchPath { visible: None, rights: Arc::default(), ..path });
-                    parse(scratch, &sql, &catalog, &names, is_zoned)
-                        .iter()
-                        .flat_map(Parsed::relations)
-                        .for_each(|name| objects.add(name));
-                }
-                parsed
-            };
-            let parsed = Arc::new(self.within_bounds(shape(text), version, parse).await?);
-            self.statements.parsed.put(&key, version, parsed.clone());
-            Ok(self.noted(parsed))
+            let columns = Box::pin(self.file_columns(&parsed)).await?;
+            self.parse_with(text, catalog, &names, columns).await
         })
+    }
+
+    /// Without the columns of the query's files, the result only names those.
+    async fn parse_with(
+        self,
+        text: &str,
+        catalog: &Arc<Meta>,
+        names: &Names,
+        files: FileColumns,
+    ) -> Result<Arc<Parsed>, StatementError> {
+        let is_zoned = self.asked.clock.offset.is_some();
+        let (version, key) =
+            (catalog.catalog_version, format!("{names:?} {is_zoned} {files:?} {}", without_comments(text)));
+        if let Some(parsed) = self.statements.parsed.get(&key, version) {
+            return Ok(self.noted(parsed));
+        }
+        let (sql, catalog, objects) = (text.to_owned(), catalog.clone(), self.asked.call.objects.clone());
+        let names = names.clone();
+        let parse = move |scratch: &Scratch| {
+            let parsed = parse(scratch, &sql, &catalog, &names, is_zoned, &files);
+            if let (Err(StatementError::Forbidden(_)), Names::Written(path) | Names::Body(path)) = (&parsed, names) {
+                // The audit log names all that it would have read.
+                let names = Names::Written(SearchPath { visible: None, rights: Arc::default(), ..path });
+                parse(scratch, &sql, &catalog, &names, is_zoned, &files)
+                    .iter()
+                    .flat_map(Parsed::relations)
+                    .for_each(|name| objects.add(name));
+            }
+            parsed
+        };
+        let parsed = Arc::new(self.within_bounds(shape(text), version, parse).await?);
+        self.statements.parsed.put(&key, version, parsed.clone());
+        Ok(self.noted(parsed))
     }
 
     fn noted(self, parsed: Arc<Parsed>) -> Arc<Parsed> {
@@ -249,7 +271,9 @@ impl<'a> Execution<'a> {
                     planned.map_err(|error| error.map_offset(|_| None))?;
                 }
                 let query = self.prepare_parsed(text, &parsed, &catalog).await?;
-                Ok::<_, StatementError>(Query { promql_calls: parsed.resolution.promql_calls.clone(), ..query })
+                let files =
+                    if parsed.reads_files() { Box::pin(self.files_of(&parsed)).await? } else { BTreeMap::new() };
+                Ok::<_, StatementError>(Query { promql_calls: parsed.resolution.promql_calls.clone(), files, ..query })
             };
             // Through a view, DuckDB could suggest the columns of a table that a limited token may not see.
             let is_limited = || self.search_path().visible.is_some();
@@ -323,6 +347,7 @@ impl<'a> Execution<'a> {
             catalog: catalog.clone(),
             unreadable: None,
             promql_calls: Vec::new(),
+            files: BTreeMap::new(),
         })
     }
 
@@ -378,11 +403,12 @@ fn parse(
     catalog: &Meta,
     names: &Names,
     is_zoned: bool,
+    files: &[(FileCall, Vec<Column>)],
 ) -> Result<Parsed, StatementError> {
     let mut json = ScratchDialect(scratch).parse(sql)?;
-    let environment = |coverages| ScratchEnvironment { dialect: ScratchDialect(scratch), catalog, coverages };
+    let environment = |coverages| ScratchEnvironment { dialect: ScratchDialect(scratch), catalog, coverages, files };
     let (mut tree, mut resolution) = match names {
-        Names::Written(path) => resolved(scratch, &mut json, catalog, path)?,
+        Names::Written(path) => resolved_in(&environment(None), &mut json, path)?,
         Names::Covered(path, coverages) => resolved_in(&environment(Some(coverages)), &mut json, path)?,
         Names::Body(path) => resolved_by(&mut json, path.visible.is_some(), |tree| {
             resolve_body(tree, catalog, path, &environment(None))
@@ -393,6 +419,10 @@ fn parse(
         Names::Generated => resolved_in(&environment(None), &mut json, &storage_path(Default::default()))?,
         Names::Resolved => (read_tree(&json)?, Resolution::default()),
     };
+    if files.len() < resolution.file_tables.len() && !matches!(names, Names::Body(_)) {
+        let (facts, tree, text, planned, has_sound_views) = Default::default();
+        return Ok(Parsed { facts, resolution, tree, text, planned, has_sound_views });
+    }
     let flat = flat_catalog(catalog, &resolution);
     let (stored, catalog) = (catalog, flat.as_ref().unwrap_or(catalog));
     let has_trusted_states = resolution.has_trusted_states || matches!(names, Names::Generated | Names::Resolved);
@@ -475,7 +505,11 @@ pub fn resolved(
     catalog: &Meta,
     path: &SearchPath,
 ) -> Result<(Tree, Resolution), StatementError> {
-    resolved_in(&ScratchEnvironment { dialect: ScratchDialect(scratch), catalog, coverages: None }, json, path)
+    resolved_in(
+        &ScratchEnvironment { dialect: ScratchDialect(scratch), catalog, coverages: None, files: &[] },
+        json,
+        path,
+    )
 }
 
 fn resolved_in(
@@ -520,6 +554,7 @@ struct ScratchEnvironment<'a> {
     dialect: ScratchDialect<'a>,
     catalog: &'a Meta,
     coverages: Option<&'a BTreeMap<ObjectId, Coverage>>,
+    files: &'a [(FileCall, Vec<Column>)],
 }
 
 impl Dialect for ScratchEnvironment<'_> {
@@ -553,6 +588,10 @@ impl Environment for ScratchEnvironment<'_> {
 
     fn coverage(&self, view: ObjectId) -> Option<&Coverage> {
         self.coverages?.get(&view)
+    }
+
+    fn file_columns(&self, call: &FileCall) -> Option<&[Column]> {
+        self.files.iter().find(|(known, _)| known == call).map(|(_, columns)| columns.as_slice())
     }
 }
 

@@ -31,6 +31,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::files::in_place::StatementFiles;
 use crate::parsed::parameters_in;
 use crate::prepare::clock;
 use crate::{Params, Statement, StatementError};
@@ -193,6 +194,7 @@ pub struct StatementRequest {
     pub is_per_store: bool,
     /// The version of the map by which its queries name partitions. Whoever plans them sets it.
     pub splits: u32,
+    pub files: StatementFiles,
 }
 
 impl StatementRequest {
@@ -232,6 +234,7 @@ impl StatementRequest {
             is_generated: false,
             is_per_store: false,
             splits: 0,
+            files: StatementFiles::default(),
         })
     }
 
@@ -282,7 +285,7 @@ impl StatementRequest {
     pub(crate) fn process_error(&self, error: ProcessError) -> StatementError {
         match error {
             ProcessError::Timeout => self.timeout_error(),
-            error => error.into(),
+            error => self.files.take_failure().unwrap_or_else(|| error.into()),
         }
     }
 

@@ -29,6 +29,7 @@ mod attempts;
 pub(crate) mod delegated;
 pub(crate) mod early;
 mod explain;
+mod files;
 pub(crate) mod history;
 mod operators;
 mod pushdown;
@@ -111,7 +112,8 @@ impl<'a> Execution<'a> {
             Arc::new(ClusterView { meta: query.catalog.clone(), ..ClusterView::clone(&view) })
         };
         if system_tables::are_read(&query.facts) {
-            query.facts.process.get_or_insert_with(|| "it reads the cluster's own tables".to_owned());
+            let what = if query.files.is_empty() { "the cluster's own tables" } else { "files" };
+            query.facts.process.get_or_insert_with(|| format!("it reads {what}"));
         }
         let meter = &asked.call.meter;
         meter.enter(Stage::Plan);
@@ -200,14 +202,15 @@ impl<'a> Execution<'a> {
         spread: Option<&Spread>,
         quarantine: &QuarantineHandle,
     ) -> Result<Answer, StoreRefusal> {
-        let (asked, version) = (self.asked, view.meta.catalog_version);
+        let (asked, version, files) = (self.asked, view.meta.catalog_version, &query.files);
         match plan {
             Plan::Catalog => {
                 let rows = self.evaluated(asked.zoned(&query.sql)).await?;
                 Ok(Answer::of(rows, coverage(view), asked.max_rows))
             }
             Plan::Process(_) => {
-                let shipped = ShippedStatement { sql: &query.sql, tables: &[], version, from: &[], quarantine, spread };
+                let shipped =
+                    ShippedStatement { sql: &query.sql, tables: &[], version, from: &[], quarantine, spread, files };
                 self.ship(shipped, coverage(view)).await
             }
             Plan::Local { store, partitions, tables, missing } => {
@@ -225,7 +228,7 @@ impl<'a> Execution<'a> {
                 asked.call.meter.partitions(from.iter().flat_map(|(_, held)| held).collect::<BTreeSet<_>>().len());
                 let coverage = self.permitted(view, missing)?;
                 let sql = statement.as_deref().unwrap_or(&query.sql);
-                self.ship(ShippedStatement { sql, tables, version, from, quarantine, spread }, coverage).await
+                self.ship(ShippedStatement { sql, tables, version, from, quarantine, spread, files }, coverage).await
             }
         }
     }
@@ -256,7 +259,7 @@ impl<'a> Execution<'a> {
     ) -> Result<Plan, StatementError> {
         // Stores do not have the system tables.
         if system_tables::are_read(&query.facts) {
-            return Ok(plan);
+            return if query.files.is_empty() { Ok(plan) } else { Box::pin(self.beside_files(query, plan)).await };
         }
         let Plan::Ship { tables, from, reason, missing, .. } = plan else { return Ok(plan) };
         if self.asked.is_per_store {

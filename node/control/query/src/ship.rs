@@ -20,6 +20,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::cache::MemorySize;
+use crate::files::in_place::ListedFiles;
 use crate::prepare::{MAX_LIST_TREE_BYTES, PlanCheck, is_reducible};
 use crate::remote::size::Size;
 use crate::remote::{QuarantineHandle, StoreRefusal};
@@ -62,6 +63,8 @@ pub(crate) struct ShippedStatement<'a> {
     pub from: &'a [(StoreId, Vec<PartitionId>)],
     pub quarantine: &'a QuarantineHandle,
     pub spread: Option<&'a Spread>,
+    /// The tables whose rows the process reads from files.
+    pub files: &'a BTreeMap<TableId, Arc<ListedFiles>>,
 }
 
 /// The terms on which a statement is spread over all replicas.
@@ -118,8 +121,7 @@ impl Execution<'_> {
             *spread.effort.lock() = Effort::default();
         }
         let LeasedProcess { mut process, turn, limits } = self.spawn_with(turn, shipped.sql).await?;
-        let numbers =
-            declare_tables(&mut process, shipped.tables).await.map_err(|error| self.asked.process_error(error))?;
+        let numbers = declare_tables(&mut process, shipped).await.map_err(|error| self.asked.process_error(error))?;
         let process = Mutex::new(process);
         let transfer = Transfer { numbers, process: Some(&process), ..Transfer::new(self, shipped) };
         transfer.fetch_tables(shipped.tables).await?;
@@ -262,11 +264,14 @@ impl Execution<'_> {
 /// numbers by name.
 async fn declare_tables<'t>(
     process: &mut QueryProcess,
-    tables: &'t [Shipment],
+    ShippedStatement { tables, files, .. }: &ShippedStatement<'t>,
 ) -> Result<HashMap<&'t str, u32>, ProcessError> {
     let mut numbers = HashMap::new();
     for Shipment { table, .. } in tables.iter().filter(|shipment| shipment.destination == Destination::Process) {
-        numbers.insert(table.name.as_str(), process.table(table).await?);
+        match files.get(&table.id) {
+            Some(files) => process.file_table(table, &files.set, files.fetcher()).await?,
+            None => _ = numbers.insert(table.name.as_str(), process.table(table).await?),
+        }
     }
     // Without tables, the statement runs at once.
     if !numbers.is_empty() {

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use raftduck_cluster::view::ClusterView;
 use raftduck_model::Table;
+pub use raftduck_query::files::{files_below, refuse_lake_tables};
 use raftduck_query::names::with_named_tables;
 use raftduck_query::{Execution, Snapshot, StatementError, StatementOutcome, StatementRequest};
 use raftduck_sql::head::CopyStatement;
@@ -37,8 +38,6 @@ use raftduck_sql::{Change, ParsedStatement};
 use raftduck_wire::http::RowsAnswer;
 
 pub use self::copy::import::{CHECKSUM_NOTICE, check_import_option};
-pub use self::copy::lake_tables::refuse_lake_tables;
-pub use self::copy::listing::files_below;
 use self::create_table_as::Atomically;
 use self::permit::without_hidden_values;
 use self::statement::{Source, WriteStatement};

@@ -11,6 +11,8 @@ use duckdb::Connection;
 
 use super::checked::{CheckedStatements, Reading};
 use super::confine::confine;
+use super::files::{self, FileDecoder, FileViews};
+use super::remote::SharedOutput;
 use super::tables::StatementTables;
 use super::watchdog::WatchedInput;
 use super::{
@@ -38,8 +40,13 @@ const VIEWS_SHARE: u64 = 5;
 ///
 /// Call it before anything else in the process, since it lowers the process' limits for good.
 pub fn run_child(trial: TableTrial) -> ExitCode {
+    run_child_with(trial, None)
+}
+
+/// The same for a program whose statements may read files.
+pub fn run_child_with(trial: TableTrial, decoder: Option<FileDecoder>) -> ExitCode {
     let Ok((tag, head)) = read_frame(&mut io::stdin()) else { return ExitCode::FAILURE };
-    let body = move || answer_one(tag, &head, trial, io::stdin(), io::BufWriter::new(io::stdout().lock()));
+    let body = move || answer_one(tag, &head, trial, decoder, io::stdin(), io::BufWriter::new(SharedOutput::default()));
     match nice::spawn_for_statements("statement", body).map(thread::JoinHandle::join) {
         Ok(Ok(Ok(()))) => ExitCode::SUCCESS,
         // The parent has closed the pipes, or the process could not start.
@@ -51,6 +58,7 @@ fn answer_one(
     tag: u8,
     head: &[u8],
     trial: TableTrial,
+    decoder: Option<FileDecoder>,
     mut input: impl Read + Send,
     mut output: impl Write,
 ) -> io::Result<()> {
@@ -60,7 +68,8 @@ fn answer_one(
     let result = match tag {
         request_tag::PARQUET => parquet_file::serve(head, &mut input, &mut output),
         request_tag::PROBE => probe::serve(&mut output),
-        _ => serve(tag, head, &mut input, &mut output),
+        request_tag::INSPECT => files::inspect(head, decoder, &mut input, &mut output),
+        _ => serve(tag, head, decoder, &mut input, &mut output),
     };
     match result {
         Err(ChildError::Io(error)) => return Err(error),
@@ -81,7 +90,13 @@ fn answer_one(
     output.flush()
 }
 
-fn serve(tag: u8, head: &[u8], input: &mut (impl Read + Send), output: &mut impl Write) -> Result<(), ChildError> {
+fn serve(
+    tag: u8,
+    head: &[u8],
+    decoder: Option<FileDecoder>,
+    input: &mut (impl Read + Send),
+    output: &mut impl Write,
+) -> Result<(), ChildError> {
     let head: Head = serde_json::from_slice(head).map_err(broken)?;
     if tag != request_tag::HEAD || head.version != VERSION {
         return Err(broken("the request is from another build"));
@@ -95,6 +110,7 @@ fn serve(tag: u8, head: &[u8], input: &mut (impl Read + Send), output: &mut impl
     })?;
     let views_share = usize::try_from(head.memory_bytes / 100 * VIEWS_SHARE).unwrap_or(usize::MAX);
     let (mut tables, mut checked) = (StatementTables::new(&connection, views_share)?, CheckedStatements::default());
+    tables.files = FileViews::new(decoder, head.spill.clone(), head.threads);
     let mut zone = ConnectionZone::default();
     // Runs one statement after the other, until one fails or the parent closes the pipe.
     loop {
@@ -122,14 +138,22 @@ fn serve(tag: u8, head: &[u8], input: &mut (impl Read + Send), output: &mut impl
         if tables.have_replaced_views {
             checked.needs_tables(&statement.sql);
         }
-        let answer = |mut output: &mut dyn Write| answer_with(&connection, &statement, planned, &mut output);
+        let reads_files = !tables.files.is_empty();
+        if reads_files {
+            tables.files.begin()?;
+        }
+        let answer =
+            |mut output: &mut dyn Write| answer_with(&connection, &statement, planned, reads_files, &mut output);
         let is_truncated = match tables.stream.take().zip(spill) {
             Some((stream, spill)) => stream.run(input, output, spill, answer)?,
-            None => answer(output)?,
+            None => answer(output).map_err(|error| tables.files.explain(error))?,
         };
         let profile = if tables.is_profiled && !is_truncated { profile::end(&connection).0 } else { Vec::new() };
         write_frame(output, response_tag::END, &[&[u8::from(is_truncated)][..], &profile].concat())?;
         output.flush()?;
+        if reads_files {
+            return Ok(());
+        }
         tables.clear()?;
         confinement.watchdog.end();
     }
@@ -140,16 +164,21 @@ fn answer_with<'a>(
     connection: &'a Connection,
     asked: &Statement,
     planned: Option<Prepared<'a>>,
+    reads_files: bool,
     output: &mut impl Write,
 ) -> Result<bool, ChildError> {
+    // Until a flush, no scan can ask for a range.
+    let release = |output: &mut dyn Write| if reads_files { output.flush() } else { Ok(()) };
     let mut prepared = planned.map_or_else(|| arrow_result::prepare(connection, &asked.sql), Ok)?;
     let batches = prepared.statement.stream_arrow([])?;
     let schema = arrow_result::schema(&batches.get_schema(), &prepared.kinds);
     write_frame(output, response_tag::SCHEMA, &batch::encode_schema(&schema))?;
+    release(output)?;
     let mut coalescer = BatchCoalescer::new(schema, asked.max_rows);
     for batch in batches {
         if let Some(full) = coalescer.add(batch?)? {
             write_rows(output, &full)?;
+            release(output)?;
         }
         if coalescer.truncated {
             break;
@@ -157,6 +186,7 @@ fn answer_with<'a>(
     }
     if let Some(rest) = coalescer.take()? {
         write_rows(output, &rest)?;
+        release(output)?;
     }
     if coalescer.truncated || asked.sql.len() > MAX_CACHED_SQL_BYTES {
         prepared.statement.discard();

@@ -12,10 +12,11 @@ use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use raftduck_model::Table;
 use serde::Serialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, BufWriter};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::fetch::{Fetcher, Fetches};
 use super::gauge::ProcessGauge;
 use super::{Head, ProcessError, ProcessLimits, Statement, VERSION, frame_head, read_head, request_tag, response_tag};
 use crate::profile::Profile;
@@ -76,6 +77,7 @@ pub struct QueryProcess {
     limits: ProcessLimits,
     deadline: Instant,
     tables: u32,
+    fetches: Fetches,
     initial_bytes: Option<u64>,
     /// For the gauges of its current statement.
     pid: Option<Arc<u32>>,
@@ -168,8 +170,8 @@ impl QueryProcess {
         let (input, output) = (child.stdin.take().ok_or_else(missing)?, child.stdout.take().ok_or_else(missing)?);
         let (input, output) = (BufWriter::new(input), BufReader::new(output));
         let deadline = Instant::now() + limits.time + GRACE;
-        let mut process =
-            Self { child, input, output, limits, deadline, tables: 0, initial_bytes: None, pid: None, _folder: None };
+        let (tables, fetches, initial_bytes, pid, _folder) = Default::default();
+        let mut process = Self { child, input, output, limits, deadline, tables, fetches, initial_bytes, pid, _folder };
         process.send_json(tag, head).await?;
         Ok(process)
     }
@@ -179,6 +181,18 @@ impl QueryProcess {
         self.send_json(request_tag::TABLE, table).await?;
         self.tables += 1;
         Ok(self.tables - 1)
+    }
+
+    /// Announces a table whose rows the process reads from files, while the statement runs. `set` is for
+    /// [`super::FileDecoder::open`].
+    pub async fn file_table(&mut self, table: &Table, set: &[u8], fetcher: Fetcher) -> Result<(), ProcessError> {
+        self.send_json(request_tag::FILE_TABLE, table).await?;
+        self.send_files(set, fetcher).await
+    }
+
+    pub(super) async fn send_files(&mut self, set: &[u8], fetcher: Fetcher) -> Result<(), ProcessError> {
+        self.fetches.sets.push(fetcher);
+        self.write(request_tag::FILES, &[set]).await
     }
 
     /// Asks the process to plan the statement. Call it once all of its tables are announced. Planning takes about as
@@ -226,6 +240,15 @@ impl QueryProcess {
     }
 
     pub(super) async fn write(&mut self, tag: u8, parts: &[&[u8]]) -> Result<(), ProcessError> {
+        if self.try_write(tag, parts).await? {
+            return Ok(());
+        }
+        let (tag, bytes) = self.read().await?;
+        Err(self.failure(tag, &bytes))
+    }
+
+    /// False if the child reads no more. One that failed has sent the reason.
+    async fn try_write(&mut self, tag: u8, parts: &[&[u8]]) -> Result<bool, ProcessError> {
         let head = frame_head(tag, parts.iter().map(|part| part.len()).sum()).map_err(ProcessError::Io)?;
         let sent = async {
             self.input.write_all(&head).await?;
@@ -236,17 +259,40 @@ impl QueryProcess {
             if matches!(tag, request_tag::TABLE | request_tag::ROWS) { Ok(()) } else { self.input.flush().await }
         };
         match timeout_at(self.deadline, sent).await {
-            Ok(Ok(())) => Ok(()),
-            // A child that failed has sent the reason, and reads no more.
-            Ok(Err(_)) => {
-                let (tag, bytes) = self.read().await?;
-                Err(self.failure(tag, &bytes))
-            }
+            Ok(sent) => Ok(sent.is_ok()),
             Err(_) => Err(self.timed_out().await),
         }
     }
 
+    /// Reads the next frame, and meanwhile serves the requests for ranges of files.
     pub(super) async fn read(&mut self) -> Result<(u8, Bytes), ProcessError> {
+        loop {
+            if !self.fetches.is_idle() {
+                Box::pin(self.send_ranges()).await?;
+            }
+            match self.read_frame().await? {
+                (response_tag::FETCH, request) => self.fetches.start(&request)?,
+                frame => return Ok(frame),
+            }
+        }
+    }
+
+    /// Sends the ranges that arrive, until all are sent or there is a frame to read.
+    async fn send_ranges(&mut self) -> Result<(), ProcessError> {
+        while !self.fetches.is_idle() {
+            let has_room = self.fetches.has_room();
+            let (id, bytes) = tokio::select! {
+                fetched = self.fetches.next() => fetched?,
+                _ = self.output.fill_buf(), if has_room => break,
+                () = sleep_until(self.deadline) => return Err(self.timed_out().await),
+            };
+            // If the child has ended, its last frame says why.
+            self.try_write(request_tag::RANGE, &[&id.to_le_bytes(), &bytes]).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_frame(&mut self) -> Result<(u8, Bytes), ProcessError> {
         let frame = async {
             let mut head = [0; 5];
             self.output.read_exact(&mut head).await?;
@@ -333,10 +379,14 @@ impl ProcessAnswer {
         }
     }
 
-    /// Returns the process for another statement, or `None` if the result was not read to its end.
+    pub(super) fn has_read_files(&self) -> bool {
+        !self.process.fetches.sets.is_empty()
+    }
+
+    /// Returns the process for another statement, unless the result was not read to its end, or it has read files.
     pub fn into_idle(self) -> Option<IdleProcess> {
-        let Self { mut process, truncated, .. } = self;
-        truncated?;
+        self.truncated.filter(|_| !self.has_read_files())?;
+        let Self { mut process, .. } = self;
         (process.deadline, process.pid) = (Instant::now() + CLEANUP_TIME, None);
         Some(IdleProcess { process, is_ready: false })
     }

@@ -141,13 +141,18 @@ pub fn parquet_rows<R: ChunkReader + 'static>(
     let reader = parquet_reader(file, ArrowReaderOptions::new())?;
     let schema = with_uuids(reader.schema(), reader.parquet_schema());
     let told = Arc::clone(&schema);
-    let batch_rows = batch_rows.min((BATCH_BYTES / row_bytes(reader.metadata())).max(1));
+    let batch_rows = parquet_batch_rows(reader.metadata(), batch_rows);
     let batches = reader.with_batch_size(batch_rows).build()?.map(move |rows| {
         let rows = rows?;
         let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
         RecordBatch::try_new_with_options(Arc::clone(&told), rows.columns().to_vec(), &options)
     });
     Ok(RecordBatchIterator::new(batches, schema))
+}
+
+/// How many of a file's rows a batch should have.
+pub fn parquet_batch_rows(file: &ParquetMetaData, most: usize) -> usize {
+    most.min((BATCH_BYTES / row_bytes(file)).max(1))
 }
 
 /// The size of a row, at least 1, by the file's metadata of the row group with the longest rows.

@@ -10,16 +10,25 @@ use parquet::file::metadata::{FileMetaData, ParquetMetaData};
 use parquet::file::reader::ChunkReader;
 use parquet::schema::types::{SchemaDescriptor, Type as SchemaType, TypePtr};
 
-/// Opens a reader for the file. Timestamps of 96 bits, as Spark writes them, are read in microseconds. The crate would
-/// read them as nanoseconds of 64 bits, which cannot represent 9999-12-31.
-///
-/// # Errors
-/// If the file cannot be read, or has an INTERVAL: the crate reads it without its months.
+/// Opens a reader for the file, with its [`parquet_metadata`].
 pub(super) fn parquet_reader<R: ChunkReader + 'static>(
     file: R,
     options: ArrowReaderOptions,
 ) -> Result<ParquetRecordBatchReaderBuilder<R>, ParquetError> {
-    let mut found = ArrowReaderMetadata::load(&file, options.clone())?;
+    let footer = Arc::clone(ArrowReaderMetadata::load(&file, options.clone())?.metadata());
+    Ok(ParquetRecordBatchReaderBuilder::new_with_metadata(file, parquet_metadata(footer, options)?))
+}
+
+/// How the file with this footer is read. Timestamps of 96 bits, as Spark writes them, are read in microseconds. The
+/// crate would read them as nanoseconds of 64 bits, which cannot represent 9999-12-31.
+///
+/// # Errors
+/// If the file cannot be read, or has an INTERVAL: the crate reads it without its months.
+pub fn parquet_metadata(
+    footer: Arc<ParquetMetaData>,
+    options: ArrowReaderOptions,
+) -> Result<ArrowReaderMetadata, ParquetError> {
+    let mut found = ArrowReaderMetadata::try_new(footer, options.clone())?;
     let is_miscounted = found.metadata().file_metadata().num_rows() != row_count(found.metadata());
     if is_miscounted || found.parquet_schema().columns().iter().any(|leaf| is_text(leaf.converted_type())) {
         found = ArrowReaderMetadata::try_new(Arc::new(corrected(found.metadata())?), options)?;
@@ -30,14 +39,13 @@ pub(super) fn parquet_reader<R: ChunkReader + 'static>(
         return Err(ParquetError::General(text));
     }
     if leaves.iter().all(|leaf| leaf.physical_type() != Type::INT96) {
-        return Ok(ParquetRecordBatchReaderBuilder::new_with_metadata(file, found));
+        return Ok(found);
     }
     let mut kinds = leaves.iter().map(|leaf| leaf.physical_type());
     let fields: Vec<FieldRef> = found.schema().fields().iter().map(|field| in_micros(field, &mut kinds)).collect();
     let schema = Schema::new_with_metadata(fields, found.schema().metadata().clone());
     let options = ArrowReaderOptions::new().with_schema(Arc::new(schema));
-    let told = ArrowReaderMetadata::try_new(Arc::clone(found.metadata()), options)?;
-    Ok(ParquetRecordBatchReaderBuilder::new_with_metadata(file, told))
+    ArrowReaderMetadata::try_new(Arc::clone(found.metadata()), options)
 }
 
 /// Whether these are texts that the crate does not treat as such: it reads an ENUM as bytes, and does not check that

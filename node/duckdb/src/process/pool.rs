@@ -50,11 +50,15 @@ impl ProcessPool {
 
     /// Returns the process of a completed answer to the pool, or a new one in its place.
     pub fn keep(&self, answer: ProcessAnswer, limits: ProcessLimits) {
-        let Some(process) = answer.into_idle() else { return };
+        let (has_read_files, process) = (answer.has_read_files(), answer.into_idle());
+        if process.is_none() && !has_read_files {
+            return;
+        }
         let pool = Arc::downgrade(&self.0);
         tokio::spawn(async move {
-            let process = match process.ready().await {
-                Ok(process) if process.has_free_memory() && !process.is_demoted() => process,
+            let ready = if let Some(process) = process { process.ready().await.ok() } else { None };
+            let process = match ready {
+                Some(process) if process.has_free_memory() && !process.is_demoted() => process,
                 // If none can be started, the next statement reports the error.
                 _ => match IdleProcess::start(&program(), limits).await {
                     Ok(process) => process,

@@ -16,6 +16,7 @@ use raftduck_model::Table;
 use raftduck_rows::{arrow_schema, batch};
 
 use super::arrow_view;
+use super::files::FileViews;
 use super::keys::KeySource;
 use super::parent::TABLE_NUMBER_BYTES;
 use super::streaming::Stream;
@@ -52,6 +53,7 @@ pub(super) struct StatementTables<'a> {
     pub may_stream: bool,
     /// Set if [`Self::load`] has returned early for that.
     pub stream: Option<Stream>,
+    pub files: FileViews,
 }
 
 /// A table of a statement.
@@ -106,6 +108,7 @@ impl<'a> StatementTables<'a> {
             is_profiled: false,
             may_stream: false,
             stream: None,
+            files: FileViews::default(),
         })
     }
 
@@ -130,6 +133,15 @@ impl<'a> StatementTables<'a> {
                     let table = serde_json::from_slice(&bytes).map_err(broken)?;
                     let may_be_view = max_view_rows > 0 && !arrow_view::may_sum_twice(sql, &table);
                     self.declare(table, may_be_view)?;
+                }
+                request_tag::FILE_TABLE => {
+                    (planned, self.may_stream) = (None, false);
+                    let table: Table = serde_json::from_slice(&bytes).map_err(broken)?;
+                    if self.kept.remove(&table.name.to_ascii_lowercase()).is_some() {
+                        self.connection.execute_batch(&format!("DROP VIEW {}", sql::quoted(&table.name)))?;
+                    }
+                    self.connection.flush_prepared_statement_cache();
+                    self.files.create(self.connection, &table, input)?;
                 }
                 // DuckDB plans the statement again to run it on the rows. If this plan fails, that one fails too, and
                 // returns the error.

@@ -7,6 +7,7 @@ use raftduck_model::ident::literal;
 use super::access::{CURRENT_USER, Objects};
 use super::parser::Parser;
 use super::{HeadError, ParsedStatement};
+use crate::token::Kind;
 
 /// The forms of SHOW that are queries of system tables.
 const LISTS: [(&[&str], &str); 7] = [
@@ -80,6 +81,12 @@ impl Parser<'_> {
         self.take("TABLE");
         if self.is_query() {
             return Ok(ParsedStatement::Select { text: self.text.to_owned(), explain: None });
+        }
+        if self.peek().is_some_and(|token| token.kind == Kind::Text)
+            || self.next_token().is_some_and(|it| it.is_symbol('('))
+        {
+            // A path, or a table function.
+            return Ok(ParsedStatement::Select { text: format!("DESCRIBE FROM {}", self.rest()), explain: None });
         }
         let table = self.object_name()?;
         self.end(ParsedStatement::Describe { table, as_sql: false })

@@ -5,6 +5,7 @@ use raftduck_model::{PartitionId, StoreId, Table};
 
 use super::{Destination, Plan, SemiJoin, all_read_replicated};
 use crate::ast::{Query, TableKind, Visit};
+use crate::file_tables::is_file_table;
 use crate::tree::Tree;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -97,6 +98,9 @@ pub fn explain(plan: &Plan, cluster: &Meta) -> Vec<PlanLine> {
                         Some(column) => format!("  each store reads its share by {column} of {name}: {what}"),
                         None => format!("  each store reads all of {name}: {what}"),
                     },
+                    Destination::Process if is_file_table(sent.table.id) => {
+                        format!("  scans {name}({})", columns.join(", "))
+                    }
                     Destination::Process if is_itself => format!("  ships {what}"),
                     Destination::Process => format!("  ships {name}: {what}"),
                 };

@@ -49,6 +49,7 @@ use super::table_refs::{TableRefs, clause_names_in, rename, table_names_in};
 use super::whole::whole;
 use crate::ast::{Expr, LiteralKind, Node, NodeMut, Query, Select, TableKind, Visit};
 use crate::check::check;
+use crate::file_tables::is_file_table;
 use crate::limits::{keep_limits, remove_zero_offsets};
 use crate::node::{conjunction, constant, reference, select, statement, table};
 use crate::params::Params;
@@ -123,6 +124,12 @@ pub fn cut(mut tree: Tree, known: &SplitContext<'_>, describe: &mut Describe<'_>
     pivots::group_pivots(&mut tree, known.catalog, describe);
     let table_refs = TableRefs::assign_names(&mut tree, known.catalog)?;
     RESOLVING_PASSES.iter().for_each(|pass| pass(&table_refs, &mut tree));
+    if known.catalog.tables.keys().any(|id| is_file_table(*id)) {
+        // Stores have no files, so they only filter their own tables.
+        let mut splitter = Splitter::new(table_refs, known, describe);
+        let rest = splitter.ship_rest(tree)?;
+        return Some(Cut { merge: None, ..splitter.into_cut(rest) });
+    }
     if known.min_exchange_bytes.is_some() && known.division.exchanges_groups(&tree) {
         let first = SplitContext { division: Division { many_groups: false, ..known.division }, ..*known };
         let mut splitter = Splitter::new(table_refs.clone(), &first, describe);
@@ -363,6 +370,9 @@ impl<'a, 'b> Splitter<'a, 'b> {
 
     /// A filter for the rows of a table that a tree needs, if a store may run it.
     fn pushdown<'t>(&self, tree: &'t Tree, table: &'t Table) -> Option<Pushdown<'t>> {
+        if is_file_table(table.id) {
+            return None;
+        }
         Pushdown::find(tree, table, &|query, is_left| self.type_of_answer(table, query, is_left)).filter(|pushdown| {
             may_run(&self.with_catalog_names(pushdown.ask(&table.columns)), &self.table_refs.read(tree))
         })

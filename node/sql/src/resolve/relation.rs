@@ -11,7 +11,7 @@ use raftduck_model::catalog::{
 
 use super::expression::session_keyword;
 use super::guard::{Guarded, POLICY, items_without};
-use super::{Environment, Resolver, Scope, changes, storage_path, view_path};
+use super::{Environment, FileFormat, Resolver, Scope, changes, storage_path, view_path};
 use crate::ast::{self, BaseTable, Call, Expr, Query, Select, Star, TableKind, TableRef, Visit};
 use crate::check::CheckError;
 use crate::materialized;
@@ -84,6 +84,9 @@ impl<'a, E: Environment> Resolver<'a, E> {
             // A view decides which rows its readers may see now, perhaps by other tables.
             check_is_current(node, "a view")?;
             self.view(node, object, view)?;
+        } else if let Some(format) = FileFormat::of_name(&written).filter(|_| !as_changes) {
+            check_is_current(node, "a file")?;
+            self.named_files(node, format, written.name)?;
         } else if self.scope.path.visible.is_none() && !catalog.has_schema(&name.schema) {
             return Err(elsewhere().into());
         } else {

@@ -15,14 +15,14 @@ use tokio::task::JoinSet;
 const PAGE_KEYS: usize = 5;
 
 #[derive(Clone, Copy)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     Error(u16, &'static str),
     /// The request is carried out, and the connection ends within the response.
     Cut,
 }
 
 #[derive(Default)]
-pub(super) struct State {
+pub(crate) struct State {
     pub objects: BTreeMap<String, Vec<u8>>,
     /// As with Object Lock. Otherwise, checksums are refused, as by some compatible servers.
     pub needs_checksums: bool,
@@ -31,12 +31,14 @@ pub(super) struct State {
     /// Each request meets these before it succeeds.
     pub faults: Vec<Fault>,
     pub requests: usize,
+    /// Those of objects.
+    pub served_bytes: usize,
     attempts: BTreeMap<String, usize>,
     /// By key and number.
     parts: BTreeMap<(String, u32), Vec<u8>>,
 }
 
-pub(super) struct Mock {
+pub(crate) struct Mock {
     pub state: Arc<Mutex<State>>,
     /// As `--location` takes it, with the name `b`.
     pub location: String,
@@ -45,7 +47,7 @@ pub(super) struct Mock {
 }
 
 impl Mock {
-    pub(super) async fn start() -> Result<Self> {
+    pub(crate) async fn start() -> Result<Self> {
         let (listener, keys) = (TcpListener::bind(("127.0.0.1", port::free_block(1)?)).await?, tempfile::tempdir()?);
         for name in ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"] {
             std::fs::write(keys.path().join(name), "key")?;
@@ -84,7 +86,7 @@ async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Result<()> {
     let mut body = vec![0; headers.get("content-length").map_or(Ok(0), |length| length.parse::<usize>())?];
     stream.read_exact(&mut body).await?;
     let url = Url::parse(&format!("http://127.0.0.1{target}"))?;
-    let key = url.path().strip_prefix("/b/").unwrap_or_default().to_owned();
+    let key = url.path().strip_prefix("/b/").unwrap_or_default().replace("%3D", "=");
     let request =
         Request { method: method.to_owned(), key, query: url.query_pairs().into_owned().collect(), headers, body };
     let (fault, (status, headers, body)) = state.lock().attempt(format!("{method} {target}"), request);
@@ -121,7 +123,11 @@ impl State {
         let has_checksum = headers.contains_key("x-amz-checksum-sha256");
         match method.as_str() {
             "GET" if query.contains_key("list-type") => self.list(&query),
-            "GET" | "HEAD" => self.objects.get(&key).map_or(error(404, "NoSuchKey"), |all| read(all, &headers)),
+            "GET" | "HEAD" => {
+                let response = self.objects.get(&key).map_or(error(404, "NoSuchKey"), |all| read(all, &headers));
+                self.served_bytes += if method == "GET" && exists { response.2.len() } else { 0 };
+                response
+            }
             "PUT" if has_checksum != self.needs_checksums => error(400, "InvalidRequest"),
             _ if exists && self.is_write_once => error(403, "AccessDenied"),
             "PUT" if exists && headers.contains_key("if-none-match") => error(412, "PreconditionFailed"),

@@ -83,7 +83,7 @@ fn statements_with_many_names_are_parsed_quickly() {
         format!("SELECT {renamed}\"at\" AS a{NAMES}, '2026-04-29T14:38:00+02:00' AS text FROM t"),
     ] {
         let begun = Instant::now();
-        parse(&scratch, &sql, &catalog, &Names::Written(SearchPath::default()), false).unwrap();
+        parse(&scratch, &sql, &catalog, &Names::Written(SearchPath::default()), false, &[]).unwrap();
         assert!(begun.elapsed() < Duration::from_secs(60), "{}", &sql[..100]);
     }
 }
@@ -111,9 +111,15 @@ fn typical_analytical_statements_run_on_a_store() {
 fn partitions_are_selected_by_a_long_list_of_keys() {
     let keys = (0..20_000).map(|key| key.to_string()).collect::<Vec<_>>().join(",");
     let sql = format!("SELECT count(*) FROM t WHERE k IN ({keys})");
-    let parsed =
-        parse(&Scratch::open().unwrap(), &sql, &testkit::view(&[]).meta, &Names::Written(SearchPath::default()), false)
-            .unwrap();
+    let parsed = parse(
+        &Scratch::open().unwrap(),
+        &sql,
+        &testkit::view(&[]).meta,
+        &Names::Written(SearchPath::default()),
+        false,
+        &[],
+    )
+    .unwrap();
     assert_eq!(parsed.facts.keys.map(|keys| keys.len()), Some(20_000));
 }
 
@@ -145,6 +151,7 @@ fn a_column_keeps_its_name_if_its_subquery_gets_an_offset() {
         &catalog,
         &Names::Written(SearchPath::default()),
         false,
+        &[],
     )
     .unwrap();
     let sql = parsed.text.unwrap();
@@ -159,7 +166,7 @@ fn errors_in_the_tree_of_a_query_with_comments_have_no_position() {
     let params = Params::parse(&RawValue::from_string("[1]".to_owned()).unwrap()).unwrap();
     for (comment, has_position) in [("", true), ("/* job 8 */", false)] {
         let sql = format!("SELECT ?{comment} FROM t, range(3) r(i) WHERE i = '2026-04-29T14:38:00+02:00'");
-        let parsed = parse(&scratch, &sql, &catalog, &Names::Written(SearchPath::default()), false).unwrap();
+        let parsed = parse(&scratch, &sql, &catalog, &Names::Written(SearchPath::default()), false, &[]).unwrap();
         let mut tree = Tree::parse(parsed.tree.as_deref().unwrap()).unwrap();
         let error = StatementError::from(bind(&mut tree, &parsed.facts, clock(), &params).unwrap_err());
         assert_eq!(error.offset().is_some(), has_position, "{error}");

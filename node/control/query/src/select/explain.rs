@@ -44,7 +44,7 @@ struct Row {
 impl Explained<'_> {
     /// The plan, with one line in each row.
     pub(super) fn planned(self) -> Result<RecordBatch, StatementError> {
-        let lines = self.query.early.iter().map(EarlyStep::line).chain(self.lines().map(|line| line.text));
+        let lines = self.query.early.iter().map(EarlyStep::line).chain(self.lines(false).map(|line| line.text));
         record_batch(vec![("plan", string_array(lines))]).map_err(internal)
     }
 
@@ -59,9 +59,12 @@ impl Explained<'_> {
         Ok(Answer::of(table(&self.rows(&asked.call.meter, rows))?, answer.coverage, asked.max_rows))
     }
 
-    fn lines(self) -> impl Iterator<Item = PlanLine> {
+    fn lines(self, has_run: bool) -> impl Iterator<Item = PlanLine> {
         let obstacle = self.obstacle.map(|why| format!("  not spread over all replicas: {why}").into());
-        explain(self.plan, &self.query.catalog).into_iter().chain(obstacle)
+        let files = self.query.files.iter().filter_map(move |(table, files)| {
+            Some(format!("  {}: {}", self.query.catalog.tables.get(table)?.name, files.summary(has_run)).into())
+        });
+        explain(self.plan, &self.query.catalog).into_iter().chain(files).chain(obstacle)
     }
 
     fn rows(self, meter: &Meter, result_rows: u64) -> Vec<Row> {
@@ -71,7 +74,7 @@ impl Explained<'_> {
             rows.push(Row { text: step.line(), ..Row::default() });
             rows.extend(by_stores(step.traced.iter().collect(), 1, catalog));
         }
-        for PlanLine { text, answers } in self.lines() {
+        for PlanLine { text, answers } in self.lines(true) {
             let depth = (text.len() - text.trim_start().len()) / INDENT;
             rows.push(Row { depth, text: text.trim_start().to_owned(), ..Row::default() });
             let own = traced.iter().filter(|(answer, ..)| answers.as_ref() == Some(&answer.name));

@@ -62,6 +62,7 @@ fn text(operator: &Operator, table: Option<&Table>) -> String {
                 (Some(table), _) if detail("Table").starts_with("store.main.p") => format!("{}, deleted", table.name),
                 (Some(table), _) => table.name.clone(),
                 (None, Some((_, name))) => name.to_owned(),
+                (None, None) if detail("Function") == "RAFTDUCK_SOURCE" => "files".to_owned(),
                 (None, None) if detail("Function").starts_with("RAFTDUCK") => "rows in memory".to_owned(),
                 (None, None) => detail("Function").to_lowercase(),
             };

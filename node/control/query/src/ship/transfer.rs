@@ -214,6 +214,9 @@ impl<'a> Transfer<'a> {
         shipment: &Shipment,
         given: Vec<GivenTable>,
     ) -> Result<Option<GivenTable>, StoreRefusal> {
+        if self.shipped.files.contains_key(&shipment.table.id) {
+            return Ok(None);
+        }
         let number = self.numbers.get(shipment.table.name.as_str()).copied();
         if let Some(number) = number.filter(|_| system_tables::contains(shipment.table.id)) {
             system_tables::send_rows(self.work, self.process()?, &shipment.table, number).await?;

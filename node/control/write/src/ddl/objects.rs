@@ -298,6 +298,9 @@ impl Planner<'_> {
         if parsed.calls_timescale() {
             self.meta.require(Feature::TimescaleViews)?;
         }
+        if parsed.reads_files() {
+            self.meta.require(Feature::FileViews)?;
+        }
         let query = self.work.prepare_as(&sql, &self.meta, names).await?;
         let Some(found) = self.work.result_columns(query).await? else {
             // Running the query gives the error.

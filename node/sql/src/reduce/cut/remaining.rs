@@ -8,6 +8,7 @@ use raftduck_model::table::Table;
 use super::broadcast::{CHEAP_BYTES, width_of};
 use super::{Needed, Splitter, Step, read_columns};
 use crate::ast::{Modifier, Select};
+use crate::file_tables::is_file_table;
 use crate::plan::{Destination, SemiJoin, Shipment};
 use crate::reduce::join::semi_joins;
 use crate::reduce::table_refs::{rename, table_names_in};
@@ -43,7 +44,10 @@ impl Splitter<'_, '_> {
     /// The steps that send what the statement reads from the remaining tables, beginning with the smallest table, and
     /// the statement that runs on these rows.
     pub(super) fn remaining_steps(&self, mut tree: Tree) -> Option<(Vec<Step>, Tree)> {
-        let met = semi_joins(&self.table_refs, &self.answers, &tree);
+        let mut met = semi_joins(&self.table_refs, &self.answers, &tree);
+        // Files are read only once the statement runs.
+        let has_files = |name: &str| self.table_refs.table(name).is_some_and(|table| is_file_table(table.id));
+        met.retain(|(name, meeting)| !has_files(name) && !has_files(&meeting.table));
         self.share_whole_tables(&mut tree, &met);
         let (mut steps, mut rest) = self.steps_for(&tree)?;
         steps.sort_by_key(|(shipment, _)| (self.bytes_or_most(shipment.table.id), shipment.table.id));

@@ -12,6 +12,7 @@ use raftduck_model::hash::body_digest;
 use raftduck_model::ident::quote;
 use raftduck_objects::{Location, Purpose, Upload};
 use raftduck_query::error::internal;
+use raftduck_query::files::{MAX_FILES, folders_above, refuse_backups};
 use raftduck_query::gather::{next_rows, open_answer, reserve};
 use raftduck_query::{Execution, StatementError};
 use raftduck_request::problem::{Code, Problem};
@@ -19,7 +20,7 @@ use raftduck_sql::head::Files;
 use raftduck_wire::http::RowsAnswer;
 use tokio::task::spawn_blocking;
 
-use super::{MAX_FILES, failed, folders_above, format_named, locate, refuse_backups};
+use super::{failed, format_named, locate};
 use crate::dml::spool::PIECE_BYTES;
 
 struct Options {

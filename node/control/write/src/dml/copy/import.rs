@@ -13,8 +13,8 @@ use raftduck_formats::render::ResultFormat;
 use raftduck_model::{OnConflict, Table};
 use raftduck_objects::{Location, Purpose};
 use raftduck_query::error::internal;
+use raftduck_query::files::{Listing, may_read_backups};
 use raftduck_query::{Execution, StatementError};
-use raftduck_request::caller::Role;
 use raftduck_request::problem::Problem;
 use raftduck_rows::batch::held_bytes;
 use raftduck_sql::head::Files;
@@ -24,7 +24,7 @@ use tokio::task::spawn_blocking;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::reader::{Reader, within};
-use super::{failed, folders_above, format_named, listing, locate, refuse_backup_files, refuse_backups};
+use super::{failed, format_named, locate};
 use crate::computed::Evaluator;
 use crate::dml::load::Sink;
 use crate::dml::spool::PIECE_BYTES;
@@ -48,7 +48,6 @@ impl Options {
     fn of(given: &[(String, String)]) -> Result<Self, StatementError> {
         let mut options = Self::default();
         for (name, value) in given {
-            let mut set = |name, value| options.read.set(name, value).map_err(failed);
             match (name.as_str(), value.to_ascii_lowercase().as_str()) {
                 ("format", _) => options.format = Some(format_named(value)?),
                 ("on_conflict", "error") => options.on_conflict = OnConflict::Fail,
@@ -59,14 +58,8 @@ impl Options {
                 }
                 ("checksum", "true" | "1" | "on") => options.reports_checksums = true,
                 ("checksum", "false" | "0" | "off") => options.reports_checksums = false,
-                ("header", "true" | "1" | "on") => set("header_rows", "1")?,
-                ("header", "false" | "0" | "off") => set("header_rows", "0")?,
-                ("delimiter" | "delim" | "sep", _) => set("separator", value)?,
-                ("nullstr", _) => set("null", value)?,
-                ("dateformat", _) => set("date_format", value)?,
-                ("timestampformat", _) => set("timestamp_format", value)?,
-                ("hive_partitioning" | "auto_detect", "true" | "1") => {}
-                _ => set(name, value)?,
+                ("hive_partitioning", "true" | "1") => {}
+                _ => options.read.set_as_in_duckdb(name, value).map_err(failed)?,
             }
         }
         Ok(options)
@@ -111,14 +104,11 @@ impl<'a> Import<'a> {
     }
 
     async fn read_all(&mut self, sink: &mut impl Sink) -> Result<(), StatementError> {
-        let paths = listing::matching(&self.location, &self.pattern).await?;
-        // A backup has the rows that policies hide, the audit log, and the verifiers of passwords.
-        let has_rights = !self.work.control.view().meta.access.is_empty();
-        if has_rights && !self.work.asked.call.bearer.has_all_of(Role::Admin) {
-            refuse_backup_files(&self.location, &paths).await?;
-            refuse_backups(&self.location, paths.iter().flat_map(|path| folders_above(path)).collect()).await?;
+        let listing = Listing::of(&self.location, &self.pattern).await?;
+        if !may_read_backups(self.work) {
+            listing.refuse_backups(&self.location).await?;
         }
-        for path in paths {
+        for (path, _) in listing.files {
             self.read(&path, sink).await.map_err(|error| match error {
                 StatementError::Write(_) => error,
                 error => failed(within(&path, error.into())),

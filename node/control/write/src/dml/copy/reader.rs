@@ -78,7 +78,7 @@ impl Reader {
 
     fn read_text(&self, file: &DataFile) -> Result<Vec<String>, Problem> {
         // Exports without rows are often so, and compressed they are not empty.
-        if is_blank(&file.input)? {
+        if file.input.is_blank()? {
             return Ok(vec![format!("{} is empty", self.path)]);
         }
         let found = detect(file, Request { format: self.is_csv.then_some(Format::Csv), ..self.request() })?;
@@ -120,11 +120,6 @@ impl Reader {
         self.rows.blocking_send(rows).map_err(|_| Problem::new(Code::Cancelled, "the statement has ended"))?;
         Ok(count)
     }
-}
-
-fn is_blank(input: &Input) -> Result<bool, IngestError> {
-    let first = io::Read::bytes(input.reader()?).find(|byte| !matches!(byte, Ok(b'\r' | b'\n')));
-    Ok(first.transpose()?.is_none())
 }
 
 /// Adds the name of the file that is at fault.

@@ -7,9 +7,9 @@ use std::future::ready;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use raftduck_objects::{Error, Location};
-use raftduck_query::StatementError;
 
 use super::folders_above;
+use crate::StatementError;
 
 /// Each format, the folder of its log, and the endings of which some file there has one.
 const LOGS: [(&str, &str, &[&str]); 3] = [
@@ -26,9 +26,23 @@ pub fn refuse_lake_tables<'a>(
     location: &Location,
     paths: impl Iterator<Item = &'a str>,
 ) -> BoxFuture<'static, Result<(), StatementError>> {
+    refuse_folders(location, table_folders(paths))
+}
+
+/// The folders that would be those of the files' tables.
+pub(super) fn table_folders<'a>(paths: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
     // Only a pattern that names a log matches its files, which may be loaded like any others.
-    let data = paths.filter(|path| !path.split('/').any(|part| part == "_delta_log"));
-    let folders: BTreeSet<_> = data.flat_map(folders_above).collect();
+    paths.filter(|path| !path.split('/').any(|part| part == "_delta_log")).flat_map(folders_above).collect()
+}
+
+pub(super) fn is_log(name: &str) -> bool {
+    LOGS.iter().any(|(_, log, _)| *log == name)
+}
+
+pub(super) fn refuse_folders(
+    location: &Location,
+    folders: BTreeSet<&str>,
+) -> BoxFuture<'static, Result<(), StatementError>> {
     let checks = Vec::from_iter(folders.into_iter().map(|folder| check(location.clone(), folder.to_owned())));
     Box::pin(stream::iter(checks).buffered(CONCURRENT_FOLDERS).try_collect())
 }

@@ -1,0 +1,69 @@
+//! What a query fetches from a bucket, and what it does if that changes or fails.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use raftduck_tests::content::rows;
+use raftduck_wire::http::{SqlRequest, media};
+use serde_json::json;
+
+use super::{Lake, fails};
+use crate::buckets::mock::{Fault, Mock};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_needed_files_row_groups_and_columns_are_fetched() -> Result<()> {
+    let mock = Mock::start().await?;
+    let lake = Lake::start(&[&mock.location]).await?;
+    let (days, mut all_bytes) = (20, 0);
+    for day in 0..days {
+        let query = format!("SELECT n, hash(n) AS h, sha256(n || ' {day}') AS text FROM range(20480) r(n)");
+        lake.export(&query, "day.parquet", "ROW_GROUP_SIZE 2048")?;
+        let file = fs::read(lake.folder.join("day.parquet"))?;
+        all_bytes += file.len();
+        mock.state.lock().objects.insert(format!("events/day={day}/a.parquet"), file);
+    }
+    let (file_bytes, footer_bytes) = (all_bytes / days, 16 << 10);
+    for (select, condition, expected, most_bytes) in [
+        ("count(text)", "h > 0", 409_580, all_bytes + (days + 1) * footer_bytes),
+        ("count(*)", "true", 409_600, (days + 1) * footer_bytes),
+        ("count(text)", "day = 7", 20_480, file_bytes + 2 * footer_bytes),
+        ("count(h)", "day IN (7, 8)", 40_960, file_bytes / 4 + 3 * footer_bytes),
+        ("count(text)", "day = 7 AND n BETWEEN 5000 AND 5009", 10, file_bytes / 10 + 2 * footer_bytes),
+        ("count(text)", "day > 100", 0, footer_bytes),
+    ] {
+        mock.state.lock().served_bytes = 0;
+        let sql = format!("SELECT {select} FROM 's3://b/events/**/*.parquet' WHERE {condition}");
+        assert_eq!(rows(&lake.admin, &sql).await?, json!([[expected]]), "{sql}");
+        let served = mock.state.lock().served_bytes;
+        ensure!((1..=most_bytes).contains(&served), "{sql}: {served} bytes, more than {most_bytes}");
+    }
+    let plan = rows(&lake.admin, "EXPLAIN ANALYZE SELECT max(h) FROM 'b/events/*/*.parquet' WHERE day = 7").await?;
+    assert!(plan.to_string().contains("bytes of 2 files"), "{plan}");
+
+    let count = "SELECT count(h) FROM 'b/events/day=1/a.parquet'";
+    mock.state.lock().faults = vec![Fault::Error(503, "SlowDown")];
+    assert_eq!(rows(&lake.admin, count).await?, json!([[20480]]));
+    mock.state.lock().faults = vec![Fault::Error(403, "AccessDenied"); 9];
+    fails(&lake.admin, count, "AccessDenied").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_is_replaced_during_a_query_ends_it() -> Result<()> {
+    let lake = Lake::start(&[]).await?;
+    // It is larger than all buffers on the way, and each column chunk has several blocks.
+    let query = "SELECT sha256(n::VARCHAR) AS text FROM range(1500000) r(n)";
+    lake.export(query, "large.parquet", "COMPRESSION uncompressed, ROW_GROUP_SIZE 150000")?;
+    lake.judge("SELECT count(*), bit_xor(hash(text)) FROM 'lake/large.parquet'").await?;
+    let mut response = lake.admin.stream(&SqlRequest::new("FROM 'lake/large.parquet'"), media::NDJSON).await?;
+    fs::copy(lake.folder.join("large.parquet"), lake.folder.join("same size"))?;
+    fs::rename(lake.folder.join("same size"), lake.folder.join("large.parquet"))?;
+    let mut last = Default::default();
+    loop {
+        match response.chunk().await {
+            Ok(Some(chunk)) => last = chunk,
+            Ok(None) => break ensure!(String::from_utf8_lossy(&last).contains("changed while it was read")),
+            Err(_) => break,
+        }
+    }
+    Ok(())
+}
