@@ -1,4 +1,4 @@
-//! Buckets and volumes for backups and `COPY`.
+//! Buckets and volumes for backups, files and moved rows.
 
 use kube::KubeSchema;
 use schemars::JsonSchema;
@@ -26,6 +26,10 @@ pub struct Location {
     /// What it may be used for: backups and restores (Backup), COPY FROM and restores (Read), or everything (Write).
     #[serde(default)]
     pub access: LocationAccess,
+    /// Whether tables may move their old rows here, with the option `move_to`. Workers then get its Secrets and its
+    /// claim too, so a change restarts them one by one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub moved_rows: bool,
     /// The server's URL, if it is not the cloud's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,

@@ -1,4 +1,4 @@
-//! The gateways' settings and volumes for locations and the archive. Workers need none.
+//! The settings and volumes for locations and the archive. Workers get only the locations for moved rows.
 
 use k8s_openapi::api::core::v1::{EnvVar, Volume, VolumeMount};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -14,8 +14,7 @@ const CA_DIR: &str = "/etc/raftduck/location-ca";
 const RESERVED: &AsciiSet = &CONTROLS.add(b',').add(b'?').add(b'&').add(b'%').add(b'$').add(b' ');
 
 pub(super) fn env(builder: &Builder) -> Vec<EnvVar> {
-    let settings: Vec<_> = builder.cluster.locations.iter().map(setting).collect();
-    let mut env = Vec::from_iter((!settings.is_empty()).then(|| env_var("RAFTDUCK_LOCATIONS", settings.join(","))));
+    let mut env = Vec::from_iter(variable(&builder.cluster.locations));
     // Or the empty cluster would become the newest restore point.
     let archives = !builder.context.is_restoring;
     if let Some(backup) = builder.cluster.backup.as_ref().filter(|backup| backup.is_continuous && archives) {
@@ -24,6 +23,15 @@ pub(super) fn env(builder: &Builder) -> Vec<EnvVar> {
         env.extend(backup.interval_s.map(|seconds| env_var("RAFTDUCK_ARCHIVE_INTERVAL", format!("{seconds}s"))));
     }
     env
+}
+
+pub(super) fn of_workers<'a>(builder: &'a Builder) -> impl Iterator<Item = &'a Location> {
+    builder.cluster.locations.iter().filter(|location| location.moved_rows)
+}
+
+pub(super) fn variable<'a>(locations: impl IntoIterator<Item = &'a Location>) -> Option<EnvVar> {
+    let settings = Vec::from_iter(locations.into_iter().map(setting));
+    (!settings.is_empty()).then(|| env_var("RAFTDUCK_LOCATIONS", settings.join(",")))
 }
 
 fn setting(location: &Location) -> String {

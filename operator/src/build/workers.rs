@@ -12,9 +12,9 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::Builder;
 use super::labels::Component;
 use super::pod::{self, ProbeTimings, STORE};
+use super::{Builder, locations};
 use crate::names::DATA_VOLUME;
 use crate::validate::STORE_PORT;
 
@@ -100,10 +100,15 @@ fn claim(builder: &Builder) -> PersistentVolumeClaim {
 fn pod_spec(builder: &Builder) -> PodSpec {
     let workers = &builder.cluster.workers;
     let (tmp_volume, tmp_mount) = pod::tmp_volume();
-    let (certificate, certificate_mount) = builder.cluster_tls().unzip();
+    let others = builder.cluster_tls().into_iter().chain(locations::of_workers(builder).flat_map(locations::volumes));
+    let (others, other_mounts): (Vec<_>, Vec<_>) = others.unzip();
+    let locations = locations::variable(locations::of_workers(builder));
     let watch_history = workers.watch_history.map(|bytes| pod::env_var("RAFTDUCK_WATCH_HISTORY", bytes.to_string()));
     let apply_delay = workers.apply_delay_ms.map(|ms| pod::env_var("RAFTDUCK_APPLY_DELAY", format!("{ms}ms")));
-    let env = [Some(pod_name()), watch_history, apply_delay].into_iter().flatten().chain(builder.cluster_tls_env());
+    let env = [Some(pod_name()), watch_history, apply_delay, locations]
+        .into_iter()
+        .flatten()
+        .chain(builder.cluster_tls_env());
     let data = VolumeMount { name: DATA_VOLUME.to_owned(), mount_path: MOUNT.to_owned(), ..VolumeMount::default() };
     PodSpec {
         service_account_name: Some(builder.cluster.name.workers()),
@@ -122,12 +127,10 @@ fn pod_spec(builder: &Builder) -> PodSpec {
             readiness_probe: Some(pod::probe("/readyz", STORE, READY)),
             security_context: Some(pod::restricted_security_context()),
             termination_message_policy: builder.termination_message_policy(),
-            volume_mounts: Some(
-                [data, pod::credential_mount(), tmp_mount].into_iter().chain(certificate_mount).collect(),
-            ),
+            volume_mounts: Some([data, pod::credential_mount(), tmp_mount].into_iter().chain(other_mounts).collect()),
             ..Container::default()
         }],
-        volumes: Some([builder.credential_volume(), tmp_volume].into_iter().chain(certificate).collect()),
+        volumes: Some([builder.credential_volume(), tmp_volume].into_iter().chain(others).collect()),
         ..builder.base_pod_spec(Component::Worker, &workers.placement)
     }
 }

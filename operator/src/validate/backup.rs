@@ -46,6 +46,10 @@ pub(super) fn locations(spec: &[api::Location]) -> Result<Vec<api::Location>, In
         if let Some(source) = secrets.chain(claim).flatten().next() {
             return Err(InvalidResource::Name { field, source });
         }
+        if location.moved_rows && location.access == api::LocationAccess::Read {
+            let why = format!("{} has movedRows, so its access has to be Backup or Write", location.name);
+            return Err(InvalidResource::Other { field, why });
+        }
         let credentials = usize::from(location.secret_name.is_some()) + usize::from(location.identity.is_some());
         if !matches!((&location.url, &location.claim_name, credentials), (Some(_), None, 1) | (None, Some(_), 0)) {
             let why = format!("give {} either claimName, or url and one of secretName and identity", location.name);

@@ -104,6 +104,8 @@ fn backups_need_a_location_and_times_that_exist() {
     }
     let restore = json!({"restore": {"location": "r", "at": "2026-03-01 09:30"}});
     refused_for(json!({"locations": locations, "bootstrap": restore}), &["restore.at", "offset"]);
+    let read_only = json!({"name": "b", "claimName": "b", "access": "Read", "movedRows": true});
+    refused_for(json!({"locations": [read_only]}), &["movedRows", "Backup or Write"]);
     refused_for(json!({"locations": [{"name": "b", "url": "s3://b"}]}), &["secretName and identity"]);
 }
 

@@ -65,6 +65,21 @@ fn only_gateways_get_locations_and_their_secrets() {
 }
 
 #[test]
+fn workers_get_only_the_locations_for_moved_rows() {
+    let all = built(json!({"locations": [
+        {"name": "a", "url": "s3://a", "secretName": "backups"},
+        {"name": "cold", "url": "s3://b", "secretName": "keys", "movedRows": true},
+    ]}));
+    let mut pod = all.stateful_set.spec.unwrap().template.spec.unwrap();
+    let container = pod.containers.remove(0);
+    let values: Vec<_> = container.env.unwrap().into_iter().filter_map(|variable| variable.value).collect();
+    assert_eq!(values, ["cold=s3://b?access=backup&credentials=/etc/raftduck/location-keys/cold"]);
+    assert!(container.volume_mounts.unwrap().iter().any(|mount| values[0].ends_with(&mount.mount_path)));
+    let secrets = Vec::from_iter(pod.volumes.unwrap().into_iter().filter_map(|volume| volume.secret?.secret_name));
+    assert!(secrets.contains(&"keys".to_owned()) && !secrets.contains(&"backups".to_owned()), "{secrets:?}");
+}
+
+#[test]
 fn a_connection_names_the_files_of_its_secrets() {
     let all = built(json!({"connections": [
         {"name": "a", "secretName": "app", "caSecretName": "ca"},
