@@ -53,6 +53,13 @@ export interface StatementTotals extends Record<"calls" | "errors" | "total_ms" 
 /** Of one copy, except for `all_replicas_bytes`. Null if a store did not answer, or the user may not read all rows. */
 export interface TableStorage extends Record<`${"table" | "history" | "index" | "total" | "all_replicas"}_bytes`, number | null> {
   table_id: number;
+  /** One for each location that it moves rows to. */
+  moves: MovedRows[];
+}
+
+export interface MovedRows extends Record<"table_id" | "bytes" | "pending_rows", number> {
+  location: string;
+  error: string | null;
 }
 
 /** They have no constants, so each is its own shape. */
@@ -62,6 +69,7 @@ const QUERIES = {
   locks: "FROM raftduck.locks ORDER BY granted, waiting_since, pid",
   totals: "FROM raftduck.statements ORDER BY total_ms DESC",
   storage: "FROM raftduck.table_sizes ORDER BY total_bytes DESC",
+  moves: "FROM raftduck.moved_rows ORDER BY location",
 };
 
 /** By the whole text. If a comment marked them, anybody could hide a statement from the admin with it. */
@@ -97,7 +105,13 @@ export const fetchRunning = () => read<RunningStatement>(QUERIES.running, MAX_LI
 export const fetchSessions = () => read<Session>(QUERIES.sessions, MAX_LISTED, (session) => isOwn(session) || isOwnRequest(session));
 export const fetchLocks = () => read<Lock>(QUERIES.locks, MAX_LISTED);
 export const fetchTotals = () => read<StatementTotals>(QUERIES.totals, MAX_TOTALS, isOwn);
-export const fetchStorage = async () => (await read<TableStorage>(QUERIES.storage, MAX_TABLES)).rows;
+
+export async function fetchStorage(): Promise<TableStorage[]> {
+  // Unlike the sizes, these need every partition's leader.
+  const moved = read<MovedRows>(QUERIES.moves, MAX_TABLES).catch(() => undefined);
+  const [sizes, moves] = await Promise.all([read<Omit<TableStorage, "moves">>(QUERIES.storage, MAX_TABLES), moved]);
+  return sizes.rows.map((size) => ({ ...size, moves: moves?.rows.filter((move) => move.table_id === size.table_id) ?? [] }));
+}
 
 /** The rows of `raftduck.queries` without a statement, which would show in the gateway's rates. */
 export async function fetchOverview(): Promise<{ running: RunningStatement[]; notes: string[] }> {

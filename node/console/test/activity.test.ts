@@ -77,10 +77,11 @@ test("a gateway of an earlier release still shows its queries, and no error", { 
   await page.close();
 });
 
-test("a table shows its size, with its history and indexes", { skip }, async () => {
+test("a table shows its size, with its history, indexes and moved rows", { skip }, async () => {
   const { page } = await open("Query");
   await page.locator(".sidebar summary", { hasText: "3.2 MB" }).click();
-  assert.equal(await textOf(page.locator(".storage")), "Rows 2.4 MB History 600 KB Indexes 200 KB All replicas 9.6 MB");
+  const moved = "In cold 81 MB Yet to move 1,200 rows Moving fails <b>denied</b>";
+  assert.equal(await textOf(page.locator(".storage")), `Rows 2.4 MB History 600 KB Indexes 200 KB All replicas 9.6 MB ${moved}`);
   await assertAccessible(page, "sizes");
   await page.close();
 });

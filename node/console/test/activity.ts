@@ -32,6 +32,7 @@ export function sampleActivity(): SystemTables {
       { user_name: "ann", sql: "SELECT * FROM flights WHERE tailnum = $1", calls: 48_211, errors: 3, total_ms: 443_541, mean_ms: 9.2, max_ms: 2140, rows: 1_204_000, rows_read: 98_000_000 },
     ],
     table_sizes: [{ table_id: 1, table_bytes: 2.4e6, history_bytes: 6e5, index_bytes: 2e5, total_bytes: 3.2e6, all_replicas_bytes: 9.6e6 }],
+    moved_rows: [{ table_id: 1, location: "cold", bytes: 8.1e7, pending_rows: 1200, error: "<b>denied</b>" }],
   };
 }
 
