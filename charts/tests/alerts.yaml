@@ -65,6 +65,22 @@ tests:
         runbook_url: https://example.com/raftduck/procedures.md#raftducksourcebehind
   - {alertname: RaftduckSourceBehind, eval_time: 8m}
 
+- name: rows that do not move for a quarter of an hour are told
+  interval: 1m
+  input_series:
+  - series: raftduck_failing_moves{namespace="n", app_kubernetes_io_instance="flights", pod="a"}
+    values: 1x17 0x3
+  alert_rule_test:
+  - {alertname: RaftduckRowsNotMoving, eval_time: 14m}
+  - alertname: RaftduckRowsNotMoving
+    eval_time: 16m
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: n, app_kubernetes_io_instance: flights}
+      exp_annotations:
+        summary: "flights: old rows cannot move to their location, and stay on the volumes"
+        runbook_url: https://example.com/raftduck/procedures.md#raftduckrowsnotmoving
+  - {alertname: RaftduckRowsNotMoving, eval_time: 19m}
+
 - name: an overdue restore point is told, and a long interval is not
   interval: 30s
   input_series:

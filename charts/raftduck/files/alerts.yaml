@@ -75,6 +75,11 @@ alerts:
   for: 1m
   expr: min by (namespace, app_kubernetes_io_instance) (raftduck_archive_lag_seconds - (raftduck_archive_interval_seconds > 0)) > 300
   summary: "{{ $labels.app_kubernetes_io_instance }}: a restore point is more than 5 minutes overdue, newer writes are in no backup"
+- name: RaftduckRowsNotMoving
+  severity: warning
+  for: 15m
+  expr: max by (namespace, app_kubernetes_io_instance) (raftduck_failing_moves) > 0
+  summary: "{{ $labels.app_kubernetes_io_instance }}: old rows cannot move to their location, and stay on the volumes"
 # The lag also grows while a source has failed or has a stale table, and is absent while it is paused. A source is also
 # failing while a verification has found a difference, or a repair does not succeed.
 - name: RaftduckSourceBehind
