@@ -20,4 +20,6 @@ pub enum InjectedBug {
     CommitBelowWrites,
     /// A rollback to a savepoint leaves out one partition.
     PartialRollback,
+    /// Queries still find rows in files that have returned from there.
+    ReadRecalledRows,
 }

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use raftduck_model::meta::Meta;
+use raftduck_model::tier::FileName;
 use raftduck_model::{GroupId, LogId, LogIndex, PartitionId, ReplicaId, Stamp, StoreId, TableId};
 use raftduck_replica::LocalReplica;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
+use crate::bucket::Bucket;
 use crate::clock;
 use crate::history::History;
 
@@ -43,6 +45,9 @@ pub struct EventCounts {
     pub commits: u64,
     pub aborts: u64,
     pub snapshots: u64,
+    /// Rows that have moved to files, and those that have returned, on all stores together.
+    pub moved: u64,
+    pub recalled: u64,
 }
 
 impl fmt::Display for EventCounts {
@@ -60,10 +65,12 @@ impl fmt::Display for EventCounts {
             commits,
             aborts,
             snapshots,
+            moved,
+            recalled,
         } = self;
         write!(f, "acknowledged {acknowledged} repeated {repeated} reads {reads} applied {applied} ")?;
         write!(f, "crashes {crashes} splits {splits} faults {faults} removed {removed} drops {drops} ")?;
-        write!(f, "commits {commits} aborts {aborts} snapshots {snapshots}")
+        write!(f, "commits {commits} aborts {aborts} snapshots {snapshots} moved {moved} recalled {recalled}")
     }
 }
 
@@ -91,6 +98,7 @@ struct State {
     /// Tables whose DROP was sent. Their rows may disappear at any moment.
     dropped: BTreeSet<TableId>,
     history: History,
+    bucket: Bucket,
     /// The stores whose clocks were ever hours ahead.
     fast_clocks: BTreeSet<StoreId>,
 }
@@ -156,6 +164,24 @@ impl Checker {
     /// Drop it before the next call.
     pub fn history(&self) -> MappedMutexGuard<'_, History> {
         MutexGuard::map(self.0.lock(), |state| &mut state.history)
+    }
+
+    /// The same.
+    pub fn bucket(&self) -> MappedMutexGuard<'_, Bucket> {
+        MutexGuard::map(self.0.lock(), |state| &mut state.bucket)
+    }
+
+    pub fn moved(&self, moved: usize, recalled: usize) {
+        let counts = &mut self.0.lock().counts;
+        (counts.moved, counts.recalled) = (counts.moved + moved as u64, counts.recalled + recalled as u64);
+    }
+
+    /// Rule 1: no partition names a file that was deleted.
+    pub fn named(&self, files: &BTreeSet<FileName>) {
+        let mut state = self.0.lock();
+        if let Some(file) = files.iter().find(|file| state.bucket.is_dead(file)) {
+            state.fail(format!("1: {} was deleted, and is still named", file.path));
+        }
     }
 
     pub fn clock_is_fast(&self, store: StoreId) {

@@ -32,6 +32,7 @@ mod calls;
 mod counters;
 mod jobs;
 mod snapshots;
+mod tiering;
 mod transactions;
 
 use bystander::Bystander;
@@ -189,6 +190,8 @@ impl Clients {
         tokio::spawn(self.clone().raise_level(membership.level, coins[1].clone()));
         tokio::spawn(self.clone().drain_stores());
         tokio::spawn(self.clone().resize());
+        tokio::spawn(self.clone().change_tiering());
+        tokio::spawn(self.clone().delete_dead_files());
         self.change_schema(table).await?;
         std::future::pending().await
     }
@@ -445,7 +448,7 @@ impl Clients {
 
     /// Creates the table if it does not exist.
     async fn create(&self, name: &str) -> anyhow::Result<Table> {
-        let columns = vec![column("row", false)?];
+        let columns = vec![column("row", false)?, Column::new("time", "TIMESTAMP".parse()?)];
         let command = MetaCommand::CreateTable { name: name.to_owned(), columns, key: Some(0), if_not_exists: true };
         match self.change_catalog(command).await? {
             MetaReply::Table { table } => Ok(table),

@@ -4,6 +4,7 @@
 //! The stores run the product's own code: `raftduck-replica` and all crates below it. Only [`rows`] and [`records`] are
 //! in memory, where a worker has DuckDB and files, and [`network`] replaces TCP.
 
+mod bucket;
 mod bug;
 mod check;
 mod clients;

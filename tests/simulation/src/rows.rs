@@ -3,6 +3,7 @@
 mod partition;
 mod query;
 mod state;
+mod tier;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,6 +15,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_model::{Command, GroupId, LogId, PartitionId, Payload, StoreId, Table};
+use raftduck_replica::tier::Tier;
 use raftduck_replica::{Decision, InvalidRows, PartitionRows, QueryAnswer, Statement, TableError};
 use raftduck_wire::proto::store::{QueryError, RowsPart};
 use tokio::sync::watch;
@@ -212,12 +214,17 @@ impl raftduck_replica::RowStore for MemoryRows {
         }
     }
 
+    fn tier(&self) -> Option<&dyn Tier> {
+        Some(self)
+    }
+
     fn query(&self, mut statement: Statement) -> BoxFuture<'_, Result<QueryAnswer, QueryError>> {
-        match self.partitions.lock().bug {
+        let bug = self.partitions.lock().bug;
+        match bug {
             Some(InjectedBug::SkipUnappliedRows) => statement.unapplied.clear(),
             Some(InjectedBug::ReadOpenWrites) => statement.visibility.hidden.clear(),
             _ => {}
         }
-        Box::pin(async move { Ok(query::query(self, &statement)) })
+        Box::pin(async move { Ok(query::query(self, &statement, bug)) })
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, anyhow};
 use raftduck_model::meta::{LEVEL, Meta, PartitionState, Replica};
 use raftduck_model::placement::{StoreObservations, plan};
-use raftduck_model::{Feature, GroupId, LogIndex, ReplicaId, StoreId};
+use raftduck_model::{Feature, GroupId, LogIndex, ReplicaId, StoreId, tier};
 use raftduck_replica::{Member, RowStore};
 use raftduck_txn::HomeRecord;
 use tempfile::TempDir;
@@ -168,6 +168,7 @@ impl Simulation<'_> {
         self.machines.iter().for_each(|machine| machine.rows.set_stuck(false));
         self.step_until(RECOVERY_TIMEOUT, "applying these rows", is_settled)?;
         self.step_until(FORGET_TIMEOUT, "forgetting transactions", |it| !it.has_traces() && is_settled(it))?;
+        self.step_until(RECOVERY_TIMEOUT, "deleting dead files", |it| it.has_only_named_files() && is_settled(it))?;
         // After a violation, differences between replicas would only be its consequences.
         if self.check.has_passed() {
             self.compare_replicas();
@@ -291,6 +292,13 @@ impl Simulation<'_> {
         })
     }
 
+    /// Whether the bucket has just the files of the partitions' slices.
+    fn has_only_named_files(&self) -> bool {
+        let files = |id| self.running().flat_map(move |machine| machine.rows.read_partition(id, Partition::files));
+        let named = BTreeSet::from_iter(self.meta().partitions.iter().flat_map(|partition| files(partition.id)));
+        named == self.check.bucket().list()
+    }
+
     /// What the cluster still has to do before it is at rest, as text: planned moves, and replicas that differ in what
     /// they have applied.
     fn unfinished_work(&self) -> String {
@@ -351,11 +359,11 @@ impl Simulation<'_> {
                 let rows = machine.rows.read_partition(partition.id, |state| state.rows.clone());
                 for table in meta.tables.keys() {
                     let slices = slices_of(SLICES.at(meta.splits()), partition.id).into_iter();
-                    let (expected, held) = (
-                        Vec::from_iter(slices.flat_map(|slice| self.check.expected_rows(*table, slice))),
-                        rows.get(table),
-                    );
-                    let lost = expected.iter().filter(|row| held.is_none_or(|held| !held.contains_key(row))).count();
+                    let expected = Vec::from_iter(slices.flat_map(|slice| self.check.expected_rows(*table, slice)));
+                    let held = BTreeMap::from_iter(machine.rows.read_partition(partition.id, |state| {
+                        state.with_moved_rows(*table, &tier::slices(state.view(), *table), &self.check.bucket())
+                    }));
+                    let lost = expected.iter().filter(|row| !held.contains_key(row)).count();
                     if lost > 0 {
                         let (store, id, of) = (replica.store, partition.id, expected.len());
                         self.check.fail(format!("1: {lost} of {of} rows of partition {id} are lost on {store}"));

@@ -11,8 +11,8 @@ use raftduck_wire::proto::store::store_server::Store;
 use raftduck_wire::proto::store::{
     AppendRequest, AppendResponse, AppliedRequest, AppliedResponse, KeysRequest, KeysResponse, MetaRequest,
     MetaResponse, MultiplexRequest, MultiplexResponse, PartOutcome, QueryFrame, QueryRequest, QueueRequest,
-    QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest, ReadIndexResponse, TransferLeaderRequest,
-    TransferLeaderResponse, WatchRequest, WatchUpdate, Written,
+    QueueResponse, QuorumsRequest, QuorumsResponse, ReadIndexRequest, ReadIndexResponse, TiersRequest, TiersResponse,
+    TransferLeaderRequest, TransferLeaderResponse, WatchRequest, WatchUpdate, Written,
 };
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -113,6 +113,10 @@ impl Store for StoreService {
 
     async fn quorums(&self, request: Request<QuorumsRequest>) -> Result<Response<QuorumsResponse>, Status> {
         calls::quorums(&self.member, request.get_ref()).map(Response::new)
+    }
+
+    async fn tiers(&self, request: Request<TiersRequest>) -> Result<Response<TiersResponse>, Status> {
+        calls::tiers(&self.member, request.into_inner()).await.map(Response::new)
     }
 
     async fn transfer_leader(

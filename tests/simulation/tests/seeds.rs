@@ -90,6 +90,11 @@ fn a_commit_with_a_stamp_below_its_writes_is_found() {
 }
 
 #[test]
+fn rows_that_are_read_in_both_places_are_found() {
+    check_is_found("read-recalled-rows", 4);
+}
+
+#[test]
 fn a_rollback_that_leaves_writes_is_found() {
     check_is_found("partial-rollback", 4);
 }

@@ -8,8 +8,11 @@ use raftduck_replica::{QueryAnswer, Statement};
 use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{PartitionBound, QueryEnd, QueryStart};
 
+use super::state::Row;
 use super::{MemoryRows, Partition, decode, encode};
+use crate::bug::InjectedBug;
 use crate::history::Coin;
+use raftduck_model::tier::{self, Positions};
 
 /// A row of a result.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -39,14 +42,19 @@ impl FoundRow {
     }
 }
 
-pub fn query(rows: &MemoryRows, statement: &Statement) -> QueryAnswer {
+pub fn query(rows: &MemoryRows, statement: &Statement, bug: Option<InjectedBug>) -> QueryAnswer {
     let (mut applied, mut found) = (BTreeMap::new(), Vec::new());
     for &partition in &statement.partitions {
         rows.read_partition(partition, |state| {
             let Some(last) = state.last else { return };
             applied.insert(partition, LogIndex(last.index));
             for table in &statement.tables {
-                found.extend(applied_rows(state, partition, table.id, statement));
+                let mut slices = tier::slices(state.view(), table.id);
+                if bug == Some(InjectedBug::ReadRecalledRows) {
+                    slices.iter_mut().for_each(|slice| slice.recalled = Positions::default());
+                }
+                let applied = state.with_moved_rows(table.id, &slices, &rows.check.bucket());
+                found.extend(visible_rows(state, partition, (table.id, applied), statement));
             }
             for append in statement.unapplied.iter().filter(|it| it.partition == partition && last.index < it.index.0) {
                 for (part, (index, first)) in &append.parts {
@@ -66,11 +74,15 @@ pub fn query(rows: &MemoryRows, statement: &Statement) -> QueryAnswer {
     QueryAnswer::complete(applied, found.is_empty(), frames.into())
 }
 
-fn applied_rows(state: &Partition, partition: PartitionId, table: TableId, statement: &Statement) -> Vec<FoundRow> {
+fn visible_rows(
+    state: &Partition,
+    partition: PartitionId,
+    (table, rows): (TableId, Vec<(u64, Row)>),
+    statement: &Statement,
+) -> Vec<FoundRow> {
     let intents = std::iter::once(state.ledger(partition)).flat_map(|ledger| ledger.intents());
     let visibility = statement.visibility.as_applied(table, intents.map(|intent| (partition, intent)));
     let sees = |row_index| visibility.sees(table, partition, row_index);
-    let rows = state.rows.get(&table).into_iter().flatten();
-    let rows = rows.filter(|(_, row)| sees(row.id.0) && !row.deleted_by.is_some_and(sees));
-    rows.map(|(value, row)| FoundRow { value: *value, table, partition, id: row.id }).collect()
+    let rows = rows.into_iter().filter(|(_, row)| sees(row.id.0) && !row.deleted_by.is_some_and(sees));
+    rows.map(|(value, row)| FoundRow { value, table, partition, id: row.id }).collect()
 }

@@ -8,6 +8,7 @@ use raftduck_model::kv::{
     Change, Changes, KeyRange, KeyValues, KeyView, Lineage, StoredKeys, Transaction, VersionedValue,
 };
 use raftduck_model::ledger::{LedgerCommand, LedgerOp};
+use raftduck_model::tier::{self, FileName, Slice, TierChange};
 use raftduck_model::{
     BodyDigest, Command, CommandBody, KeyDigest, LogId, LogIndex, LogTime, Part, PartitionId, Rewrite, SchemaVersion,
     Slot, Split, Stamp, StoreId, TableId, limits,
@@ -16,6 +17,8 @@ use raftduck_replica::Decision;
 use raftduck_txn::{Effect, Ledger, Span, Update, Verdict};
 use serde::{Deserialize, Serialize};
 
+use super::tier::decode_rows;
+use crate::bucket::Bucket;
 use crate::check::Checker;
 use crate::slices::{SLICES, row_hash};
 
@@ -89,6 +92,18 @@ impl Partition {
         Ledger { partition, keys: self.view() }
     }
 
+    /// The rows of a table that are here, and those of these slices.
+    pub fn with_moved_rows(&self, table: TableId, slices: &[Slice], bucket: &Bucket) -> Vec<(u64, Row)> {
+        let moved = slices.iter().flat_map(|slice| bucket.rows(slice));
+        let moved = moved.map(|(_, (value, id))| (value, Row { id, deleted_by: None }));
+        self.rows.get(&table).into_iter().flatten().map(|(value, row)| (*value, *row)).chain(moved).collect()
+    }
+
+    /// Those of all slices.
+    pub fn files(&self) -> Vec<FileName> {
+        self.scan(&tier::SLICES, &[]).filter_map(|(_, stored)| Some(Slice::decode(&stored)?.file.name)).collect()
+    }
+
     /// A hash of all rows and values, and of the idempotency keys if `with_keys`.
     pub fn digest(&self, with_keys: bool) -> u64 {
         let mut hash = xxhash_rust::xxh3::Xxh3::new();
@@ -137,11 +152,15 @@ impl Partition {
             CommandBody::Rewrite(rewrite) => {
                 return Some(row_index(0).map_or(Decision::TxnEnded, |it| self.rewrite(&rewrite, it, entry)));
             }
+            CommandBody::Tier(change) => {
+                return Some(Decision::Done { held: self.change_tier(&change, entry), index: LogIndex(index) });
+            }
             CommandBody::Cut(split) => self.cut(split, index),
             CommandBody::Upsert(..) => check.fail(format!("entry {index} checks keys, which no table has")),
             CommandBody::SetSchema(table) => _ = self.named.insert((table.id, table.version)),
             CommandBody::DropTable(table) => {
                 self.rows.remove(&table);
+                self.change(&tier::deletion::drop_table(self.view(), table), index);
                 self.named.retain(|(named, _)| *named != table);
                 self.dropped.insert(table);
             }
@@ -189,7 +208,7 @@ impl Partition {
         update
     }
 
-    fn view(&self) -> KeyView<'_> {
+    pub fn view(&self) -> KeyView<'_> {
         KeyView { before: self, since: &NO_CHANGES }
     }
 
@@ -269,6 +288,25 @@ impl Partition {
         rows.filter(|row| is_gone(row)).for_each(|row| row.deleted_by = Some(row_index));
         self.insert(*table, part, (row_index, 0), entry);
         Decision::Rewritten
+    }
+
+    /// Returns whether it takes effect.
+    fn change_tier(&mut self, change: &TierChange, Entry { store, index, check, .. }: Entry<'_>) -> bool {
+        let is_offloaded = |row: &Row| row.deleted_by.is_none() && change.offloaded.contains(row.id);
+        let found = self.rows.get(&change.table).into_iter().flat_map(BTreeMap::values).filter(|row| is_offloaded(row));
+        let has_rows = found.count() == change.offloaded.rows() && self.tables().contains(&change.table);
+        if change.moves_rows() && !has_rows || !self.decide(&change.keys, index) {
+            return false;
+        }
+        let recalled = change.recalled.as_ref().map(|(_, data)| decode_rows(data)).unwrap_or_default();
+        check.moved(change.offloaded.rows(), recalled.len());
+        self.rows.entry(change.table).and_modify(|rows| rows.retain(|_, row| !is_offloaded(row)));
+        for (value, id) in recalled {
+            if self.rows.entry(change.table).or_default().insert(value, Row { id, deleted_by: None }).is_some() {
+                check.fail(format!("2: {store}: row {value} returns twice, by entry {index}"));
+            }
+        }
+        true
     }
 
     fn undo(&mut self, span: &Span) {
