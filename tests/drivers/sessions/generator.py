@@ -19,6 +19,8 @@ SHAPES = [
     "id int, k int UNIQUE, v int",
     "id int, k int, v int",
 ]
+# All its rows are old, so they move to files between the steps, and return when they are changed.
+MOVING_SHAPE = "id int, k int, v int, day date DEFAULT '2020-01-01'"
 # The query fixes the snapshot, so that it does not depend on a wait.
 REPEATABLE_READ = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM anchor"
 
@@ -28,6 +30,9 @@ class Generator:
         self.random = random.Random(seed)
         self.numbers = itertools.count(FIRST_FRESH_ID)
         self.shape = self.random.choices(SHAPES, [4, 4, 1, 1])[0]
+        self.options = ""
+        if seed % 5 == 0:
+            self.shape, self.options = MOVING_SHAPE, " $moving"
         self.tables = self.pick("t", "t", "tttu")
         self.sessions = self.pick("abc", "ab" + GUEST, "abc" + GUEST)
         self.has_guest = GUEST in self.sessions
@@ -92,9 +97,10 @@ class Generator:
             yield "CREATE TABLE listed (id int); INSERT INTO listed VALUES (1)"
         for number, table in enumerate(sorted(set(self.tables))):
             rows = ", ".join(f"({key}, {key}, {10 * key + number})" for key in (1, 2, 3))
-            yield f"CREATE TABLE {table} ({self.shape}); INSERT INTO {table} VALUES {rows}"
+            yield f"CREATE TABLE {table} ({self.shape}){self.options}; INSERT INTO {table} (id, k, v) VALUES {rows}"
             for batch in BATCHES * self.has_batches:
-                yield f"INSERT INTO {table} VALUES {', '.join(f'({key}, {key}, {key % 3 * 10})' for key in batch)}"
+                rows = ", ".join(f"({key}, {key}, {key % 3 * 10})" for key in batch)
+                yield f"INSERT INTO {table} (id, k, v) VALUES {rows}"
             if self.chance(0.5):
                 yield from self.index(table)
         if self.has_lookup or (self.has_guest and self.chance(0.3)):
@@ -255,7 +261,8 @@ class Generator:
         copy = f"copy{next(self.numbers)}"
         yield f"LOCK TABLE {table}"
         yield (
-            f"CREATE TABLE {copy} ({self.shape}); INSERT INTO {copy} SELECT id, k, v + 1 FROM {table}; "
+            f"CREATE TABLE {copy} ({self.shape}){self.options}; "
+            f"INSERT INTO {copy} (id, k, v) SELECT id, k, v + 1 FROM {table}; "
             f"DROP TABLE {table}; ALTER TABLE {copy} RENAME TO {table}"
         )
 

@@ -7,6 +7,7 @@ RETURNING tells which rows a statement has still found.
 import time
 from dataclasses import dataclass, field
 
+from testbed import MOVING
 from timeline import Timeline, operation
 from workspace import JANITOR, PATIENCE
 
@@ -80,6 +81,11 @@ class Retention(Timeline):
         name, table = self.target(n)
         table.retention = LONG if table.retention == SHORT else SHORT
         self.do(f"ALTER TABLE {name} SET (retention = '{table.retention}')")
+
+    @operation(3)
+    def move(self, n):
+        name, _ = self.target(n)
+        self.do(f"ALTER TABLE {name} {f'SET ({MOVING})' if n % 5 else 'RESET (move_after)'}")
 
     @operation(1)
     def vacuum(self, _):

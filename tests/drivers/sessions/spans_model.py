@@ -1,7 +1,7 @@
 """A model of large deletions, indexes and VACUUM. On an eager testbed, a few rows are enough for spans and indexes.
 
-The table t has keys and u has none. Both get the same statements. Session a writes, b checks, c writes in between,
-and d holds a snapshot.
+The table t has keys and u has none. Both get the same statements, but only u moves its rows to files. Session a
+writes, b checks, c writes in between, and d holds a snapshot.
 """
 
 import copy
@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from datetime import date, timedelta
 from uuid import UUID
 
+from testbed import MOVING
 from timeline import Timeline, operation
 from workspace import JANITOR
 
@@ -63,6 +64,7 @@ class Spans(Timeline):
         for n in 1, 2, 3, 5:
             self.append(n)
             self.index(n)
+        self.move(1)
         self.mark(0)
 
     def after_step(self):
@@ -190,6 +192,13 @@ class Spans(Timeline):
         self.on_both(f"DROP INDEX {name}" if exists else f"CREATE INDEX {name} ON $table ({column})")
         self.state.indexed ^= {column}
         self.state.is_locked = True
+
+    @operation(3)
+    def move(self, n):
+        self.do(f"ALTER TABLE u {f'SET ({MOVING})' if n % 4 else 'RESET (move_after)'}")
+        self.state.is_locked = True
+        if not self.open and n % 3:
+            self.await_moves()
 
     @operation(2)
     def vacuum(self, n):

@@ -7,8 +7,9 @@ from servers import RAFTDUCK, Cluster, Postgres, call, eventually
 
 # Enough for commits across partitions. More would make each statement dearer.
 PARTITIONS = 2
-# With these, tiny tables have indexes and hidden spans too.
+# With these, tiny tables have indexes and hidden spans too, and old rows move at once.
 EAGER_FLAGS = {"worker": "--compaction=eager", "control": "--spans-from=2"}
+MOVING = "move_after = '1 second', move_to = 'cold'"
 
 
 class Testbed(ExitStack):
@@ -16,6 +17,7 @@ class Testbed(ExitStack):
 
     # Despite its name, pytest must not collect it.
     __test__ = False
+    moving = f"WITH ({MOVING})"
 
     def __init__(self, folder, workers=3, eager="none"):
         super().__init__()
@@ -34,14 +36,15 @@ class Testbed(ExitStack):
     def start(self):
         data = self.folder / "cluster"
         data.mkdir()
-        flags = [f"--location=backups={self.folder}/backups", "--keep-dropped=1s"]
+        flags = [f"--location=backups={self.folder}/backups", "--keep-dropped=1s", "--keep-dead-files=20s"]
         self.cluster = Cluster(self, data, flags, bootstrap=self.layout, workers=self.workers, own_flags=self.own_flags)
         self.partitions = PARTITIONS
         self.ports = [gateway.port + 5 for gateway in self.cluster.gateways]
         self.await_gateways("FROM raftduck.transactions")
 
     def own_flags(self, role, number):
-        return [EAGER_FLAGS[role]] * {"none": False, "some": number % 2 == 0, "all": True}[self.eager]
+        is_eager = {"none": False, "some": number % 2 == 0, "all": True}[self.eager]
+        return [f"--location=cold={self.folder}/cold", *[EAGER_FLAGS[role]] * is_eager]
 
     def sql(self, statement):
         return self.cluster.sql(statement)

@@ -8,12 +8,13 @@ import copy
 import itertools
 import random
 import re
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 from shrinking import Failure
-from workspace import Workspace
+from workspace import JANITOR, PATIENCE, Workspace
 
 DISRUPTIONS = "split", "kill", "restore"
 
@@ -114,6 +115,14 @@ class Timeline:
         outcome = self.space[session].run(self.space.expand(sql))
         self.verify(not outcome.error, f"{session}: {sql}", "no error", outcome)
         return outcome.rows
+
+    def await_moves(self):
+        """Waits until the rows of the workspace's tables are in their places."""
+        query = f"FROM raftduck.moved_rows WHERE schema_name = '{self.space.schema}' AND pending_rows > 0"
+        deadline = time.monotonic() + 2 * PATIENCE
+        while pending := self.do(query, JANITOR):
+            self.verify(time.monotonic() < deadline, query, "no pending rows", pending)
+            time.sleep(0.3)
 
     def expect(self, query, rows, session="b", errors=()):
         outcome, rows = self.space[session].run(query), sorted(rows)

@@ -135,7 +135,11 @@ class Workspace(dict):
         self.clear()
 
     def expand(self, sql):
-        """Fills in the names that a schema does not separate: the guest's, and the space of advisory locks."""
+        """Fills in the names that a schema does not separate: the guest's, and the space of advisory locks.
+
+        Tables with `$moving` move their rows to files, if the server can do that.
+        """
+        sql = sql.replace("$moving", getattr(self.server, "moving", ""))
         return sql.replace("$guest", self.guest).replace("$space", str(self.number))
 
     def waiters(self, monitor):
