@@ -9,12 +9,11 @@ use raftduck_wire::http::{ArchiveStatus, OperationInfo, OperationKind, Operation
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
+use crate::minio::Minio;
 use crate::{content, launch, process, wait};
 
-mod minio;
 mod workload;
 
-use minio::Minio;
 use workload::Workload;
 
 const LOCATION: &str = "bucket";

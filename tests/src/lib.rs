@@ -22,6 +22,8 @@ pub mod load;
 pub mod logic;
 pub mod machine;
 pub mod metrics;
+mod minio;
+pub mod moved;
 pub mod network;
 pub mod opening;
 pub mod port;

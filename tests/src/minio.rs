@@ -1,7 +1,7 @@
 //! A real S3 server on loopback, with one bucket and static keys.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use tempfile::TempDir;
@@ -14,14 +14,14 @@ use crate::{port, wait};
 const KEY: &str = "key-of-the-tests";
 const SECRET: &str = "secret-of-the-tests";
 
-pub(super) struct Minio {
+pub(crate) struct Minio {
     pub process: Process,
-    address: String,
+    pub address: String,
     folder: TempDir,
 }
 
 impl Minio {
-    pub(super) async fn start(program: &Path) -> Result<Self> {
+    pub(crate) async fn start(program: &Path) -> Result<Self> {
         let (folder, address) = (tempfile::tempdir()?, loopback(port::free_block(1)?));
         let path = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
         fs::create_dir_all(path("data/bucket"))?;
@@ -49,8 +49,13 @@ impl Minio {
         Ok(Self { process, address, folder })
     }
 
+    /// The folder in which it keeps the bucket's objects.
+    pub(crate) fn objects(&self) -> PathBuf {
+        self.folder.path().join("data/bucket")
+    }
+
     /// The bucket, as `--location` takes it.
-    pub(super) fn url(&self) -> String {
-        format!("s3://bucket/backups?endpoint=http://{}&credentials={}", self.address, self.folder.path().display())
+    pub(crate) fn url(&self) -> String {
+        format!("s3://bucket/folder?endpoint=http://{}&credentials={}", self.address, self.folder.path().display())
     }
 }

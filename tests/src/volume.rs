@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 /// Files and folders that every start creates again.
-const TRANSIENT: [&str; 4] = ["lock", "spill", "incoming", "exchange"];
+const TRANSIENT: [&str; 5] = ["lock", "spill", "incoming", "exchange", "cache"];
 const LEVEL: i32 = 19;
 
 /// Compresses every file below `volume` into a file `<name>.zst` at the same place below `packed`.

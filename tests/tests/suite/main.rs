@@ -33,6 +33,7 @@ mod machines;
 mod many_workers;
 mod materialized_views;
 mod memory;
+mod moved_rows;
 mod plain_endpoints;
 mod postgres;
 mod primary_keys;

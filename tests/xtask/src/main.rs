@@ -219,6 +219,8 @@ enum Task {
     Results(Arguments),
     /// Measures how long a store with much data takes to open.
     Opening(Arguments),
+    /// Moves rows to MinIO under kills, or measures that with `--measure MIB` (needs micromamba).
+    Moved(Arguments),
     /// Archives to MinIO under writes and kills, and checks restores (needs micromamba).
     Backup {
         /// Repeats the faults for so long, and adds wrong clocks, `recover`, retention and a killed restore.
@@ -323,6 +325,7 @@ fn main() -> Result<()> {
         Task::Results(arguments) => run_real_processes("results", arguments),
         Task::Opening(arguments) => run_real_processes("opening", arguments),
         Task::Backup { minutes } => backup::backup(minutes),
+        Task::Moved(Arguments { arguments }) => backup::moved(&arguments),
         Task::Peers(Arguments { arguments }) => peers::peers(&arguments),
         Task::Tpc { which, scale, arguments } => tpc::tpc(which, scale, &arguments),
         Task::Clickbench { clone, rows, arguments } => tpc::clickbench(&clone, rows, &arguments),

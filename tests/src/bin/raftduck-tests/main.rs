@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Parser;
 use raftduck_tests::scale::{self, ScaleConfig};
-use raftduck_tests::{backup, idle, opening, results, rowfuzz, statements, upgrade};
+use raftduck_tests::{backup, idle, moved, opening, results, rowfuzz, statements, upgrade};
 
 /// Checks and measures clusters of real processes.
 #[derive(Parser)]
@@ -25,6 +25,15 @@ enum Run {
         /// Faults are repeated until this time has passed. Above 0, the slow scenarios run too.
         #[arg(long, default_value_t = 0)]
         minutes: u64,
+    },
+    /// Moves rows to MinIO, and kills all processes at each step.
+    Moved {
+        /// The program `minio`.
+        #[arg(long)]
+        minio: PathBuf,
+        /// Instead measures queries, and a table five times as large as a volume of so many MiB. It needs root.
+        #[arg(long)]
+        measure: Option<u64>,
     },
     /// Sends random rows in every format and checks that all formats store the same, then sends damaged ones.
     Rows {
@@ -85,6 +94,8 @@ async fn main() -> Result<()> {
         Run::Chaos(arguments) => chaos::run(arguments).await?,
         Run::Logic(arguments) => logic::run(arguments).await?,
         Run::Backup { minio, minutes } => backup::run(&minio, Duration::from_secs(minutes * 60)).await?,
+        Run::Moved { minio, measure: None } => moved::kill_at_each_step(&minio).await?,
+        Run::Moved { minio, measure: Some(volume) } => moved::measure(&minio, volume << 20).await?,
         Run::Rows { minutes, seed } => {
             println!("{:#?}", rowfuzz::run(seed, 1, Duration::from_secs(minutes * 60)).await?);
         }

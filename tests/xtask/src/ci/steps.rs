@@ -145,6 +145,7 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "privileged", "privileged", minutes(1, 2, 15)).after(&["build"]),
     step(Main, "clients", "clients", minutes(1, 2, 15)).after(&["build"]),
     step(Main, "backup", "backup", minutes(2, 3, 20)).after(&["build"]).unless(no_installers),
+    step(Main, "moved", "moved", minutes(2, 3, 20)).after(&["build"]).unless(no_installers),
     step(Main, "docs", "docs --check", minutes(1, 1, 10)).after(&["build"]),
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["build"]),
     step(Side, "lint", "lint", minutes(1, 6, 15)),

@@ -1,0 +1,181 @@
+//! Measures a table that is five times as large as its worker's volume, and moved rows beside local ones.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use raftduck_wire::client::Client;
+use raftduck_wire::http::{OperationKind, OperationRequest, SqlRequest};
+use serde_json::Value;
+
+use super::{Moved, execute, settle};
+use crate::cluster::{Cluster, ClusterConfig, Role};
+use crate::metrics::Metrics;
+use crate::minio::Minio;
+
+const MOVE: &str = "move_after = '2 days', move_to = 'cold'";
+/// About 50 MiB that do not compress.
+const BATCH_ROWS: u64 = 200_000;
+const ROW_BYTES: u64 = 256;
+const EVENTS: u64 = 20_000_000;
+const RUNS: usize = 21;
+
+/// A file system in memory, with a size of its own.
+struct Volume(PathBuf);
+
+impl Volume {
+    fn mount(path: PathBuf, bytes: u64) -> Result<Self> {
+        std::fs::create_dir_all(&path)?;
+        let mounted =
+            Command::new("mount").args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"]).arg(&path).status()?;
+        ensure!(mounted.success(), "mounting a volume needs root");
+        Ok(Self(path))
+    }
+}
+
+impl Drop for Volume {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
+    }
+}
+
+/// Prints its figures. Fails if a result is wrong.
+pub async fn measure(minio: &Path, volume_bytes: u64) -> Result<()> {
+    let minio = Minio::start(minio).await?;
+    let location: &str = format!("--location=cold={}", minio.url()).leak();
+    let (worker_flags, control_flags) = (vec![location, "--answer-cache=0"].leak(), vec![location].leak());
+    let config =
+        ClusterConfig { workers: 1, worker_memory: "1GiB", worker_flags, control_flags, ..ClusterConfig::default() };
+    compare_speeds(config).await?;
+    exceed_volume(config, volume_bytes).await
+}
+
+async fn query(client: &Client, sql: &str) -> Result<Value> {
+    let request = SqlRequest { timeout_ms: Some(600_000), ..SqlRequest::new(sql) };
+    Ok(client.statement::<Value>(&request, None).await.with_context(|| sql.to_owned())?["rows"].take())
+}
+
+async fn exceed_volume(config: ClusterConfig, bytes: u64) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let start = async |name: &str| {
+        let volume = Volume::mount(folder.path().join(name), bytes)?;
+        let cluster = Cluster::start_with_data(config, |_| Some(volume.0.join("store"))).await?;
+        anyhow::Ok((cluster.with_client()?, volume))
+    };
+    let ((mut cluster, client), volume) = start("source").await?;
+    client.ddl(&format!("CREATE TABLE large (n BIGINT, ts TIMESTAMPTZ, payload BLOB) WITH ({MOVE})")).await?;
+    let (batches, began) = ((5 * bytes).div_ceil(BATCH_ROWS * ROW_BYTES).next_multiple_of(5), Instant::now());
+    for batch in 0..batches {
+        let (first, rows) = (batch * BATCH_ROWS, batches * BATCH_ROWS);
+        let payload =
+            Vec::from_iter((0..ROW_BYTES / 32).map(|part| format!("unhex(sha256(n || '-{part}'))"))).join(" || ");
+        let time = format!("now() - INTERVAL 103 DAY + to_seconds(n * 8640000 // {rows})");
+        execute(
+            &client,
+            &format!("INSERT INTO large SELECT n, {time}, {payload} FROM range({first}, {first} + {BATCH_ROWS}) r(n)"),
+        )
+        .await?;
+        if (batch + 1) % (batches / 5) == 0 {
+            report(&mut cluster, &format!("{} of {batches} batches loaded", batch + 1), began)?;
+        }
+    }
+    let Moved { files, rows, bytes: moved } = settle(&client, "large").await?;
+    println!("{rows} rows take {} MiB in {files} files, beside a volume of {} MiB", moved >> 20, bytes >> 20);
+    let (digest, began) = ("SELECT count(*), sum(n), sum(hash(n, ts, payload)) FROM large", Instant::now());
+    let expected = query(&client, digest).await?;
+    ensure!(rows == batches * BATCH_ROWS && moved >= 5 * bytes, "the table is too small: {expected}");
+    report(&mut cluster, "queried", began)?;
+
+    let (request, began) = (|kind| OperationRequest::new(kind, "cold/backups".to_owned()), Instant::now());
+    client.run_operation("backup", &request(OperationKind::Backup), &|_| {}).await?;
+    report(&mut cluster, "backed up", began)?;
+    drop((cluster, volume));
+    let (((mut cluster, client), _volume), began) = (start("target").await?, Instant::now());
+    client.run_operation("restore", &request(OperationKind::Restore), &|_| {}).await?;
+    report(&mut cluster, "restored", began)?;
+    ensure!(query(&client, digest).await? == expected, "other rows were restored");
+    Ok(())
+}
+
+fn report(cluster: &mut Cluster, what: &str, began: Instant) -> Result<()> {
+    let mut peak = |role| anyhow::Ok(cluster.process(role)?.memory().context("a process has ended")?.peak >> 20);
+    let (worker, gateway) = (peak(Role::Worker(0))?, peak(Role::Control(0))?);
+    println!("{what} in {:.0?}; peak memory so far: worker {worker} MiB, gateway {gateway} MiB", began.elapsed());
+    Ok(())
+}
+
+/// Two tables have the same events of 100 days. One keeps only two days of them on the worker.
+async fn compare_speeds(config: ClusterConfig) -> Result<()> {
+    let (cluster, client) = Cluster::start_with(config).await?.with_client()?;
+    for (table, options) in [("kept", String::new()), ("moved", format!("WITH ({MOVE})"))] {
+        client
+            .ddl(&format!("CREATE TABLE {table} (ts TIMESTAMPTZ, visitor BIGINT, page VARCHAR, ms DOUBLE) {options}"))
+            .await?;
+        for first in (0..EVENTS).step_by(1_000_000) {
+            let time = format!(
+                "current_date::TIMESTAMPTZ - INTERVAL 99 DAY + to_milliseconds(n * {})",
+                8_640_000_000 / EVENTS
+            );
+            let values = format!("{time}, hash(n) % 1000000, '/page/' || hash(n, 1) % 500, hash(n, 2) % 100000 / 100");
+            execute(
+                &client,
+                &format!("INSERT INTO {table} SELECT {values} FROM range({first}, {first} + 1000000) r(n)"),
+            )
+            .await?;
+        }
+    }
+    execute(&client, "ALTER TABLE moved SET (move_after = '3 days'); ALTER TABLE moved SET (move_after = '2 days')")
+        .await?;
+    let stored = settle_most(&client).await?;
+    execute(&client, "VACUUM").await?;
+    let fetched = async || {
+        let metrics = Metrics::of(&cluster.worker_addresses()[0]).await?;
+        let bytes = |what| metrics.value(&format!("raftduck_moved_traffic_bytes_total{{what=\"{what}\"}}"));
+        anyhow::Ok(bytes("fetched")? + bytes("cached")?)
+    };
+    let pages = "SELECT page, count(*), round(avg(ms)) FROM $t";
+    let day = "ts >= current_date - 50 AND ts < current_date - 49";
+    for (name, sql) in [
+        (
+            "an hour of today",
+            "SELECT count(*), max(ms) FROM $t WHERE ts >= current_date AND ts < current_date + INTERVAL 1 HOUR"
+                .to_owned(),
+        ),
+        ("pages of today", format!("{pages} WHERE ts >= current_date GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 5")),
+        ("all columns of an old day", format!("SELECT sum(hash(t)) FROM $t t WHERE {day}")),
+        ("one column of all days", "SELECT sum(visitor) FROM $t".to_owned()),
+        ("pages of all days", format!("{pages} GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT 5")),
+    ] {
+        let (mut times, before) = ([Vec::new(), Vec::new()], fetched().await?);
+        for _ in 0..RUNS {
+            let mut results = Vec::new();
+            for (table, times) in ["kept", "moved"].into_iter().zip(&mut times) {
+                let began = Instant::now();
+                results.push(query(&client, &sql.replace("$t", table)).await?);
+                times.push(began.elapsed());
+            }
+            ensure!(results[0] == results[1], "{sql} gives {results:?}");
+        }
+        let (first, share) = (times[1][0], (fetched().await? - before) / RUNS as f64 / stored as f64);
+        let [kept, moved] = times.map(median);
+        let ratio = moved.div_duration_f64(kept);
+        println!(
+            "{name}: {kept:.1?} kept, {moved:.1?} moved ({ratio:.2}), {first:.1?} at first, {:.2} % of the files' bytes",
+            100.0 * share
+        );
+    }
+    Ok(())
+}
+
+/// Returns the bytes of the files. Rows keep getting old, and the last of them wait for a fuller file.
+async fn settle_most(client: &Client) -> Result<u64> {
+    let sql = format!("SELECT bytes::DOUBLE FROM raftduck.moved_rows WHERE pending_rows < {}", EVENTS / 1_000);
+    let bytes = async || query(client, &sql).await.ok()?[0][0].as_f64();
+    Ok(crate::wait::until("rows have moved", Duration::from_secs(900), bytes).await? as u64)
+}
+
+fn median(mut times: Vec<Duration>) -> Duration {
+    times.sort();
+    times[times.len() / 2]
+}
