@@ -10,6 +10,7 @@ use crate::tree::Tree;
 mod hours;
 mod names;
 mod offset;
+mod time_bounds;
 
 pub use hours::truncates_to_hours;
 pub use names::{name, unnamed_expressions};
@@ -31,6 +32,7 @@ pub fn bind(tree: &mut Tree, facts: &StatementInfo, clock: Clock, params: &Param
     } else {
         hours::separate(tree, facts);
     }
+    time_bounds::add(tree, facts, clock.offset.is_some());
     tree.0.parameters.clear();
     Ok(())
 }

@@ -115,6 +115,7 @@ impl<'a> Walk<'a> {
             } else {
                 Columns::Named(names().filter(|name| self.mentioned.contains(name)).collect())
             };
+            self.facts.has_moving_table |= table.tiering().is_some();
             self.facts.defined.extend(names());
             self.facts.tables.insert(table.id, columns);
         }
