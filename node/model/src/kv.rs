@@ -15,17 +15,18 @@ use crate::ids::{BodyDigest, KeyDigest, LogIndex, PartitionId};
 use crate::partitioning::Partitioning;
 
 mod current;
-mod cut;
 mod expiry;
 mod history;
 mod lease;
+mod lineage;
 mod page;
 
 pub use current::{KeyRange, KeyView, StoredKeys};
-pub use cut::{Cut, Lineage};
 pub use expiry::{Expiry, TimePoint};
 pub use history::{History, KeyEvent};
+pub(crate) use lease::linked_from;
 pub use lease::{lease_of, with_lease};
+pub use lineage::Lineage;
 pub use page::page;
 
 /// The first byte of the cluster's own keys. UTF-8 text never contains it, so these keys cannot collide with users'
@@ -188,7 +189,7 @@ pub type Changes = BTreeMap<Bytes, (LogIndex, Option<Bytes>)>;
 /// A partition's keys and values as of one log entry.
 #[derive(Clone, Default, Debug)]
 pub struct KeyValues {
-    keys: BTreeMap<Bytes, VersionedValue>,
+    pub(crate) keys: BTreeMap<Bytes, VersionedValue>,
     bytes: usize,
 }
 

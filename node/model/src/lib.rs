@@ -10,6 +10,7 @@ mod catalog_json;
 pub mod codec;
 pub mod column;
 pub mod command;
+pub mod cut;
 mod error;
 mod feature;
 pub mod hash;

@@ -45,7 +45,7 @@ mod splits;
 mod tasks;
 #[cfg(test)]
 mod testing;
-pub mod tier;
+mod tier;
 mod transactions;
 mod watch;
 
@@ -57,7 +57,8 @@ pub use read_index::catch_up;
 pub use records::{Membership, Replicas, VolumeRecords};
 pub use replicas::ReplicaError;
 pub use rows::{
-    AppliedKey, Decision, InvalidRows, PartitionRows, QueryAnswer, QueryOutcome, Range, RowStore, Statement, TableError,
+    AppliedKey, Decision, FileSizes, InvalidRows, NewFile, PartitionRows, QueryAnswer, QueryOutcome, Range, RowStore,
+    Statement, TableError, Tier, TierOutcome,
 };
 pub use transactions::snapshot::Reader;
 

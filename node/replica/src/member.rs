@@ -39,7 +39,6 @@ use crate::rows::RowStore;
 use crate::shared_run::SharedRun;
 use crate::space::{SpaceNow, accepts};
 use crate::speculation::Speculation;
-use crate::tier::Led;
 use crate::tier::progress::Progress;
 use crate::transactions::queues::WaitQueues;
 use crate::transactions::signals::Settler;
@@ -226,19 +225,6 @@ impl Member {
     /// The meta group's state machine, if this store has a replica of that group.
     pub fn meta_machine(&self) -> Option<Arc<MetaMachine>> {
         self.meta_machine.read().clone()
-    }
-
-    /// The share of their files that the partitions have which this store leads.
-    pub fn moved_bytes(&self) -> u64 {
-        let replicas = self.replicas();
-        let led = replicas.iter().filter(|local| local.is_ready()).filter_map(|local| Led::new(self, local));
-        let tables = led.flat_map(|led| led.tables().into_iter().map(move |table| led.slices(table)));
-        tables.map(|slices| slices.iter().map(|slice| slice.share(slice.file.bytes)).sum::<u64>()).sum()
-    }
-
-    /// The number of tables whose last move of rows has failed here.
-    pub fn failing_moves(&self) -> usize {
-        self.tiering.failing_tables()
     }
 
     pub fn split_report(&self) -> SplitReport {

@@ -1,5 +1,7 @@
 //! What replicas need from the storage of their rows.
 
+mod tier;
+
 use std::collections::BTreeMap;
 use std::future::{pending, ready};
 use std::io;
@@ -21,7 +23,7 @@ use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{Premise, QueryError, QueryFrame, RowsPart};
 use serde::{Deserialize, Serialize};
 
-use crate::tier::Tier;
+pub use self::tier::{FileSizes, NewFile, Tier, TierOutcome};
 
 /// The rows of all partitions on a store.
 pub trait RowStore: Send + Sync + 'static {

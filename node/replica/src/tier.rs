@@ -8,79 +8,19 @@ pub(crate) mod recall;
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
 use raftduck_consensus::group::COMMAND_BYTES;
 use raftduck_consensus::machine::ApplyWaiter;
-use raftduck_model::tier::{self, File, FileName, OldRows, Slice, Slices, TierChange};
-use raftduck_model::{Command, CommandBody, LogIndex, LogTime, PartitionId, RowIds, Table, TableId};
+use raftduck_model::tier::{self, Slices, TierChange};
+use raftduck_model::{Command, CommandBody, LogIndex, LogTime, PartitionId, TableId};
 use tokio::time::timeout;
 
 use crate::local_replica::LocalReplica;
 use crate::member::Member;
-use crate::rows::{Decision, PartitionRows, Range, decided};
+use crate::rows::{Decision, PartitionRows, Range, Tier, decided};
 use crate::space::{may_propose, space_for};
 
 /// How long an entry may take until it is applied here.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The files of a store's rows. An error is a whole message for people.
-pub trait Tier: Send + Sync {
-    /// As they are applied.
-    fn slices(&self, partition: PartitionId, table: TableId) -> Slices;
-
-    /// No applied write of an open transaction to the table has an `_idx` up to this one. None if the partition does not
-    /// have the table.
-    fn settled(&self, partition: PartitionId, table: TableId) -> Option<u64>;
-
-    fn sizes(&self) -> FileSizes;
-
-    /// Whether the volume would soon be full if old rows came faster than they leave.
-    fn is_crowded(&self) -> bool;
-
-    /// How long a leader waits between two searches for old rows at least.
-    fn pause(&self) -> Duration;
-
-    /// Their number, up to `most`.
-    fn count<'a>(&'a self, old: &'a OldRows, most: u64) -> Outcome<'a, u64>;
-
-    /// Makes a file of at most `most` of them. None if there are none.
-    fn encode_old<'a>(&'a self, old: &'a OldRows, most: u64, name: FileName) -> Outcome<'a, Option<NewFile>>;
-
-    /// The same for all rows of some slices, in this version of their table.
-    fn encode_slices<'a>(
-        &'a self,
-        partition: PartitionId,
-        table: &'a Table,
-        slices: Slices,
-        name: FileName,
-    ) -> Outcome<'a, Option<NewFile>>;
-
-    /// Returns once the file is durable.
-    fn upload<'a>(&'a self, name: &'a FileName, content: Bytes) -> Outcome<'a, ()>;
-
-    /// The position in the file, the `_idx` and the `_ord` of each of a slice's rows, in order.
-    fn ids<'a>(&'a self, slice: &'a Slice) -> Outcome<'a, Vec<(u32, (u64, u32))>>;
-
-    /// The rows at these positions for [`TierChange::recalled`], in pieces that each fit an entry, with their numbers.
-    fn read<'a>(&'a self, slice: &'a Slice, positions: &'a [u32]) -> Outcome<'a, Vec<(usize, Bytes)>>;
-}
-
-pub type Outcome<'a, T> = BoxFuture<'a, Result<T, String>>;
-
-/// The most that a file has.
-#[derive(Clone, Copy, Debug)]
-pub struct FileSizes {
-    pub rows: u64,
-    pub unpacked_bytes: u64,
-}
-
-/// One that is not uploaded yet.
-pub struct NewFile {
-    pub file: File,
-    pub ids: RowIds,
-    pub content: Bytes,
-}
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum TierError {
@@ -153,5 +93,20 @@ impl<'a> Led<'a> {
             Ok(index)
         };
         timeout(ENTRY_TIMEOUT, applied).await.unwrap_or(Err(TierError::Overtaken))
+    }
+}
+
+impl Member {
+    /// The share of their files that the partitions have which this store leads.
+    pub fn moved_bytes(&self) -> u64 {
+        let replicas = self.replicas();
+        let led = replicas.iter().filter(|local| local.is_ready()).filter_map(|local| Led::new(self, local));
+        let tables = led.flat_map(|led| led.tables().into_iter().map(move |table| led.slices(table)));
+        tables.map(|slices| slices.iter().map(|slice| slice.share(slice.file.bytes)).sum::<u64>()).sum()
+    }
+
+    /// The number of tables whose last move of rows has failed here.
+    pub fn failing_moves(&self) -> usize {
+        self.tiering.failing_tables()
     }
 }

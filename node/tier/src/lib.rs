@@ -9,6 +9,7 @@ mod error;
 mod files;
 mod footer;
 mod layout;
+mod request;
 mod row_group;
 mod scan;
 #[cfg(test)]
@@ -18,5 +19,5 @@ pub use encode::{Encoded, encode};
 pub use error::Error;
 pub use files::{Files, Traffic};
 pub use layout::Layout;
+pub use request::{HeldSlice, Request};
 pub use row_group::RowGroup;
-pub use scan::{HeldSlice, Request};

@@ -18,7 +18,7 @@ use raftduck_rows::keys::key_hashes;
 use crate::error::Error;
 use crate::footer::Footer;
 use crate::layout::Layout;
-use crate::scan::{HeldSlice, Request};
+use crate::request::{HeldSlice, Request};
 
 /// A multiple of DuckDB's vector size.
 const BATCH_ROWS: usize = 8_192;

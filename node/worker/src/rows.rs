@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use raftduck_duckdb::CreateError;
 use raftduck_engine::Store;
 use raftduck_model::{LogIndex, Part, PartitionId, Table};
-use raftduck_replica::tier::Tier;
+use raftduck_replica::Tier;
 use raftduck_replica::{InvalidRows, PartitionRows, QueryAnswer, RowStore, Statement, TableError};
 use raftduck_rows::{batch, values};
 use raftduck_wire::http::Space;

@@ -37,7 +37,7 @@ const UNAPPLIED_BYTES: usize = 64 << 20;
 const IN_FLIGHT_BYTES: usize = 128 << 20;
 /// The cache of moved rows takes a tenth of the volume, but no more than this.
 const DEFAULT_CACHE_BYTES: u64 = 20 << 30;
-/// See [`raftduck_replica::tier::Tier::pause`]. Tests with small tables have the shorter one.
+/// See [`raftduck_replica::Tier::pause`]. Tests with small tables have the shorter one.
 const MOVE_PAUSE: Duration = Duration::from_secs(1);
 const EAGER_MOVE_PAUSE: Duration = Duration::from_millis(5);
 /// How often the volume's record is checked for the cluster's new level.

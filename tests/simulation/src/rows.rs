@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftduck_model::{Command, GroupId, LogId, PartitionId, Payload, StoreId, Table};
-use raftduck_replica::tier::Tier;
+use raftduck_replica::Tier;
 use raftduck_replica::{Decision, InvalidRows, PartitionRows, QueryAnswer, Statement, TableError};
 use raftduck_wire::proto::store::{QueryError, RowsPart};
 use tokio::sync::watch;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftduck_duckdb::Fault;
-use raftduck_model::kv::Cut;
+use raftduck_model::cut::Cut;
 use raftduck_model::{LogIndex, Split};
 
 use super::Applier;

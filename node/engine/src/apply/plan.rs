@@ -1,6 +1,8 @@
 //! Plans a transaction before anything is written: which rows to insert, which were already written under the same
 //! idempotency key, and the outcome of each entry. Pure.
 
+mod slices;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -13,7 +15,6 @@ use raftduck_txn::{Effect, Intent, Ledger, Span, Update, Verdict};
 use crate::apply::decode::{Action, AppendPart, AppendRows, EncodedRows, RowChange};
 use crate::apply::keys::{KeyIndex, KeyRecord, KeyScope, RememberedKey, oldest_intent};
 use crate::apply::reply::{ApplyOutcome, PartOutcome};
-use crate::apply::tier;
 
 #[derive(Debug, Clone)]
 pub(crate) struct DecodedEntry {
@@ -159,7 +160,7 @@ pub(crate) fn plan<'a>(
                 ApplyOutcome::KeyTransaction { held, index: LogIndex(entry.id.index) }
             }
         };
-        tier::plan(&mut plan, known.values, entry, (&effect, &outcome));
+        slices::add(&mut plan, known.values, entry, (&effect, &outcome));
         plan.outcomes.push(outcome);
         if let Effect::Undo(spans) = &effect {
             plan.undone.extend(spans.iter().map(|span| (*span, LogIndex(entry.id.index))));

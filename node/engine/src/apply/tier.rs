@@ -1,4 +1,4 @@
-//! Applies the entries that move rows to files and back, and what others do to slices. See [`raftduck_model::tier`].
+//! Applies the entries that move rows to files and back. See [`raftduck_model::tier`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,18 +7,16 @@ use arrow::array::{ArrayRef, RecordBatch, UInt32Array};
 use bytes::Bytes;
 use duckdb::Connection;
 use raftduck_duckdb::Fault;
-use raftduck_model::kv::{Change, KeyValues, KeyView};
 use raftduck_model::table::HIDDEN_COLUMNS;
-use raftduck_model::tier::{TierChange, deletion};
+use raftduck_model::tier::TierChange;
 use raftduck_model::{LogIndex, PartitionId, SchemaVersion, TableId};
 use raftduck_rows::{arrow_schema, batch};
 use raftduck_tier::Layout;
-use raftduck_txn::Effect;
 
 use super::catalog::{Catalog, physical_columns};
 use super::decode::Action;
-use super::plan::{DecodedEntry, TransactionPlan};
-use super::reply::{ApplyOutcome, PartOutcome};
+use super::plan::DecodedEntry;
+use super::reply::ApplyOutcome;
 use super::rewrite::OVERTAKEN;
 use super::{Applier, conversion, no_outcome};
 use crate::relation::Relation;
@@ -106,40 +104,4 @@ fn insert(
     let size = (rows.num_rows() as u64, batch::value_bytes(&rows) as u64);
     let rows = catalog.learned.pads.pad(table, rows, HIDDEN_COLUMNS.len())?;
     conversion::append(connection, Relation::Live(table), physical, &stored, &rows).map(|()| size)
-}
-
-/// Adds what the plan's next entry does to slices, given its effect and outcome. `known` has the partition's keys before
-/// the plan.
-pub(super) fn plan(
-    plan: &mut TransactionPlan,
-    known: &KeyValues,
-    entry: &DecodedEntry,
-    (effect, outcome): (&Effect, &ApplyOutcome),
-) {
-    let is_written =
-        matches!(outcome, ApplyOutcome::Parts(parts) if matches!(parts[..], [PartOutcome::Written { .. }]));
-    let spanned =
-        entry.change.as_ref().map(|change| &change.gone).filter(|gone| is_written && !gone.spans().is_empty());
-    let mut change = |decide: &mut dyn FnMut(KeyView<'_>) -> Vec<Change>| {
-        let since = plan.values.entry(entry.part).or_default();
-        let changes = decide(KeyView { before: known, since });
-        since.extend(changes.into_iter().map(|change| (change.key, (LogIndex(entry.id.index), change.value))));
-    };
-    match (effect, &entry.action, spanned) {
-        (Effect::Write(indexes), Action::Rows(rows), Some(gone)) => {
-            let (write, mut moved) = (indexes.first().copied().flatten().unwrap_or_default(), None);
-            change(&mut |keys| {
-                let (changes, count) = deletion::delete(keys, rows.table, gone, write).unzip();
-                moved = count;
-                changes.unwrap_or_default()
-            });
-            plan.moved_rows.insert(plan.outcomes.len(), moved);
-        }
-        (Effect::Undo(spans), ..) => spans.iter().for_each(|span| {
-            change(&mut |keys| deletion::undo(keys, span.table, |write| span.has(span.table, span.partition, write)));
-        }),
-        (Effect::Purge(table, stamp), ..) => change(&mut |keys| deletion::purge(keys, *table, *stamp)),
-        (_, Action::DropTable(table), _) => change(&mut |keys| deletion::drop_table(keys, *table)),
-        _ => {}
-    }
 }

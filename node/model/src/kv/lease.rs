@@ -55,7 +55,7 @@ fn link_key(lease: &[u8], key: &[u8]) -> Bytes {
 }
 
 /// The lease in the key of a link.
-pub(super) fn linked_from(key: &[u8]) -> Option<&[u8]> {
+pub(crate) fn linked_from(key: &[u8]) -> Option<&[u8]> {
     let (length, rest) = key.strip_prefix(&LINKS)?.split_first_chunk()?;
     rest.get(..u32::from_le_bytes(*length) as usize)
 }

@@ -18,10 +18,10 @@ use uuid::Uuid;
 use super::policy::{self, Upkeep};
 use super::progress::Search;
 use super::recall::unexpected_rows;
-use super::{ENTRY_TIMEOUT, Led, NewFile, TierError};
+use super::{ENTRY_TIMEOUT, Led, TierError};
 use crate::checks;
 use crate::member::Member;
-use crate::rows::decided;
+use crate::rows::{NewFile, decided};
 use crate::space::space_for;
 use crate::watch::Watch;
 
@@ -39,7 +39,7 @@ pub(crate) async fn run(member: Arc<Member>) {
     let mut watch = Watch::start(&member);
     let Some(tier) = member.rows.tier() else { return std::future::pending().await };
     loop {
-        let (meta, replicas) = (watch.latest(), member.replicas());
+        let (meta, replicas, began) = (watch.latest(), member.replicas(), Instant::now());
         let is_led =
             |partition: PartitionId| replicas.iter().any(|local| local.id().0 == partition.0 && local.is_ready());
         member.tiering.retain(is_led, |table| meta.tables.contains_key(&table));
@@ -47,6 +47,7 @@ pub(crate) async fn run(member: Arc<Member>) {
         let led = replicas.iter().filter(|local| local.is_ready()).filter_map(|local| Led::new(&member, local));
         let rounds = Vec::from_iter(led.map(|led| Box::pin(led.round(&meta, &tiered))));
         let steps = stream::iter(rounds).buffer_unordered(CONCURRENCY).filter(|is_busy| ready(*is_busy)).count().await;
+        member.tiering.end_pass(began);
         if steps == 0 {
             watch.changed(Some(tier.pause() * if tiered.is_empty() { IDLE_PAUSES } else { 1 })).await;
         }
@@ -98,11 +99,7 @@ impl Led<'_> {
             Some(Upkeep::Rewrite(slices)) => self.rewrite(table, slices).await?,
             None => {}
         }
-        let has_changed = has_offloaded || upkeep.is_some();
-        if has_changed || table.tiering().is_none() {
-            self.member.tiering.succeed(table.id);
-        }
-        Ok(has_changed)
+        Ok(has_offloaded || upkeep.is_some())
     }
 
     /// Those that are due and committed. None if the table keeps all its rows, or has none here.
@@ -138,9 +135,6 @@ impl Led<'_> {
         if !is_behind && (found == 0 || search.next_remainder.is_some_and(|next| now < next)) {
             let next = now + if found >= small || is_crowded { pause } else { wait.min(IDLE_PAUSES * pause) };
             update(&|search| (search.next, search.allowance) = (Some(next), None));
-            if found == 0 && self.slices(table.id).is_empty() {
-                self.member.tiering.succeed(table.id);
-            }
             return Ok(false);
         }
         update(&|search| search.allowance = is_behind.then(|| search.allowance.unwrap_or(found as i64 / 2)));

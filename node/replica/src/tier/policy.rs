@@ -7,7 +7,7 @@ use raftduck_model::bounds::Value;
 use raftduck_model::tier::{Slice, Slices};
 use raftduck_model::{ColumnType, Table};
 
-use super::FileSizes;
+use crate::rows::FileSizes;
 
 /// A file is written again once a slice has less than so many percent of its rows. After a split, each half has.
 const MIN_LIVE_PERCENT: u64 = 60;

@@ -48,7 +48,6 @@ impl Progress {
 
     pub(super) fn retain(&self, is_led: impl Fn(PartitionId) -> bool, exists: impl Fn(TableId) -> bool) {
         self.searches.lock().retain(|(partition, table), _| is_led(*partition) && exists(*table));
-        self.failures.lock().retain(|table, _| exists(*table));
         self.moved.notify_waiters();
     }
 
@@ -61,8 +60,9 @@ impl Progress {
         self.moved.notify_waiters();
     }
 
-    pub(super) fn succeed(&self, table: TableId) {
-        self.failures.lock().remove(&table);
+    /// Forgets the failures that a pass over all partitions since this time has not repeated.
+    pub(super) fn end_pass(&self, began: Instant) {
+        self.failures.lock().retain(|_, failure| failure.until > began);
     }
 
     pub(super) fn is_paused(&self, table: TableId) -> bool {

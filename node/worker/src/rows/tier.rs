@@ -15,7 +15,7 @@ use raftduck_engine::Store;
 use raftduck_model::bounds::Condition;
 use raftduck_model::tier::{FileName, OldRows, Slice, Slices};
 use raftduck_model::{PartitionId, Table, TableId, limits};
-use raftduck_replica::tier::{FileSizes, NewFile, Outcome, Tier};
+use raftduck_replica::{FileSizes, NewFile, Tier, TierOutcome};
 use raftduck_rows::batch;
 use raftduck_tier::{Encoded, Error, Files, HeldSlice, Layout, Request, RowGroup};
 use tokio::task::spawn_blocking;
@@ -49,7 +49,7 @@ impl Tier for EngineTier {
         self.pause
     }
 
-    fn count<'a>(&'a self, old: &'a OldRows, most: u64) -> Outcome<'a, u64> {
+    fn count<'a>(&'a self, old: &'a OldRows, most: u64) -> TierOutcome<'a, u64> {
         Box::pin(async move {
             // So that a worker without the location says so before any row is old.
             old.table.tiering().map(|tiering| self.files.location(tiering.location)).transpose().map_err(text)?;
@@ -57,7 +57,7 @@ impl Tier for EngineTier {
         })
     }
 
-    fn encode_old<'a>(&'a self, old: &'a OldRows, most: u64, name: FileName) -> Outcome<'a, Option<NewFile>> {
+    fn encode_old<'a>(&'a self, old: &'a OldRows, most: u64, name: FileName) -> TierOutcome<'a, Option<NewFile>> {
         Box::pin(async move { encode(name, &old.table, self.engine.read_old(old, most).await).await })
     }
 
@@ -67,15 +67,15 @@ impl Tier for EngineTier {
         table: &'a Table,
         slices: Slices,
         name: FileName,
-    ) -> Outcome<'a, Option<NewFile>> {
+    ) -> TierOutcome<'a, Option<NewFile>> {
         Box::pin(async move { encode(name, table, self.engine.read_slices(partition, table, slices).await).await })
     }
 
-    fn upload<'a>(&'a self, name: &'a FileName, content: Bytes) -> Outcome<'a, ()> {
+    fn upload<'a>(&'a self, name: &'a FileName, content: Bytes) -> TierOutcome<'a, ()> {
         Box::pin(async move { self.files.upload(name, content).await.map_err(text) })
     }
 
-    fn ids<'a>(&'a self, slice: &'a Slice) -> Outcome<'a, Vec<(u32, (u64, u32))>> {
+    fn ids<'a>(&'a self, slice: &'a Slice) -> TierOutcome<'a, Vec<(u32, (u64, u32))>> {
         Box::pin(self.scan(slice, None, |_, group| {
             let (positions, mut ids) = (group.positions()?, Vec::new());
             for rows in group.batches()? {
@@ -88,7 +88,7 @@ impl Tier for EngineTier {
         }))
     }
 
-    fn read<'a>(&'a self, slice: &'a Slice, positions: &'a [u32]) -> Outcome<'a, Vec<(usize, Bytes)>> {
+    fn read<'a>(&'a self, slice: &'a Slice, positions: &'a [u32]) -> TierOutcome<'a, Vec<(usize, Bytes)>> {
         Box::pin(self.scan(slice, Some(positions), |layout, group| {
             let batches = group.batches()?.collect::<Result<Vec<_>, _>>()?;
             let Some(first) = batches.first() else { return Ok(Vec::new()) };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftduck_model::tier::{self, Chunk, File, FileName, OldRows, Slice, Slices};
 use raftduck_model::{PartitionId, RowIds, Table, TableId};
-use raftduck_replica::tier::{FileSizes, NewFile, Outcome, Tier};
+use raftduck_replica::{FileSizes, NewFile, Tier, TierOutcome};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{MemoryRows, decode, encode};
@@ -87,11 +87,11 @@ impl Tier for MemoryRows {
         PAUSE
     }
 
-    fn count<'a>(&'a self, old: &'a OldRows, most: u64) -> Outcome<'a, u64> {
+    fn count<'a>(&'a self, old: &'a OldRows, most: u64) -> TierOutcome<'a, u64> {
         Box::pin(async move { Ok(self.old_rows(old, most).len() as u64) })
     }
 
-    fn encode_old<'a>(&'a self, old: &'a OldRows, most: u64, name: FileName) -> Outcome<'a, Option<NewFile>> {
+    fn encode_old<'a>(&'a self, old: &'a OldRows, most: u64, name: FileName) -> TierOutcome<'a, Option<NewFile>> {
         Box::pin(async move { Ok(new_file(name, &old.table, &self.old_rows(old, most))) })
     }
 
@@ -101,7 +101,7 @@ impl Tier for MemoryRows {
         table: &'a Table,
         slices: Slices,
         name: FileName,
-    ) -> Outcome<'a, Option<NewFile>> {
+    ) -> TierOutcome<'a, Option<NewFile>> {
         Box::pin(async move {
             self.travel().await?;
             let rows = slices.iter().flat_map(|slice| self.check.bucket().rows(slice));
@@ -110,7 +110,7 @@ impl Tier for MemoryRows {
     }
 
     /// The file may arrive although the request fails.
-    fn upload<'a>(&'a self, name: &'a FileName, content: Bytes) -> Outcome<'a, ()> {
+    fn upload<'a>(&'a self, name: &'a FileName, content: Bytes) -> TierOutcome<'a, ()> {
         Box::pin(async move {
             self.travel().await?;
             self.check.bucket().put(name.clone(), decode_rows(&content));
@@ -118,14 +118,14 @@ impl Tier for MemoryRows {
         })
     }
 
-    fn ids<'a>(&'a self, slice: &'a Slice) -> Outcome<'a, Vec<(u32, (u64, u32))>> {
+    fn ids<'a>(&'a self, slice: &'a Slice) -> TierOutcome<'a, Vec<(u32, (u64, u32))>> {
         Box::pin(async move {
             self.travel().await?;
             Ok(self.check.bucket().rows(slice).into_iter().map(|(position, (_, id))| (position, id)).collect())
         })
     }
 
-    fn read<'a>(&'a self, slice: &'a Slice, positions: &'a [u32]) -> Outcome<'a, Vec<(usize, Bytes)>> {
+    fn read<'a>(&'a self, slice: &'a Slice, positions: &'a [u32]) -> TierOutcome<'a, Vec<(usize, Bytes)>> {
         Box::pin(async move {
             self.travel().await?;
             let rows = self.check.bucket().rows(slice).into_iter().filter(|(position, _)| positions.contains(position));

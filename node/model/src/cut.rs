@@ -2,36 +2,12 @@
 
 use bytes::Bytes;
 
-use super::{
-    Changes, Expiry, HOME_RECORDS, KeyValues, LEDGER, QUEUES, SYSTEM_PREFIX, VersionedValue, is_gateway_state, lease,
-};
 use crate::ids::LogIndex;
+use crate::kv::{
+    Changes, Expiry, HOME_RECORDS, KeyValues, Lineage, QUEUES, SYSTEM_PREFIX, is_gateway_state, linked_from,
+};
 use crate::partitioning::{Split, name_hash};
 use crate::tier::{self, Slice};
-
-/// The cuts in a partition's log, and in its ancestors' before it began: each split's number with its entry.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Lineage(Vec<(u32, LogIndex)>);
-
-impl Lineage {
-    /// It is among the ledger's keys, which no backup has and nobody watches.
-    pub const KEY: &'static [u8] = &[LEDGER[0], LEDGER[1], b's'];
-
-    /// From the value of [`Self::KEY`].
-    pub fn decode(stored: Option<VersionedValue>) -> Self {
-        Self(stored.and_then(|stored| postcard::from_bytes(&stored.value).ok()).unwrap_or_default())
-    }
-
-    /// See [`crate::Partitioning::generation`].
-    pub fn generation(&self) -> u32 {
-        self.0.last().map_or(0, |(number, _)| *number)
-    }
-
-    /// The entry from which on the map after so many splits is wrong for the partition.
-    pub fn cut_after(&self, splits: u32) -> Option<LogIndex> {
-        self.0.iter().find(|(number, _)| *number > splits).map(|(_, index)| *index)
-    }
-}
 
 /// What a cut changes. Values keep their revisions.
 pub struct Cut {
@@ -52,7 +28,7 @@ enum Owner<'a> {
 fn owner(key: &[u8]) -> Owner<'_> {
     if key.first() != Some(&SYSTEM_PREFIX) {
         Owner::Name(key)
-    } else if let Some(other) = key.strip_prefix(Expiry::PREFIX).or_else(|| lease::linked_from(key)) {
+    } else if let Some(other) = key.strip_prefix(Expiry::PREFIX).or_else(|| linked_from(key)) {
         owner(other)
     } else if let Some([_kind, rest @ ..]) = key.strip_prefix(&QUEUES) {
         Owner::Name(rest.split(|byte| *byte == 0).next().unwrap_or(rest))
@@ -68,10 +44,6 @@ fn owner(key: &[u8]) -> Owner<'_> {
 }
 
 impl KeyValues {
-    pub fn lineage(&self) -> Lineage {
-        Lineage::decode(self.get(Lineage::KEY).cloned())
-    }
-
     /// The effect of the cut at this entry. None if it is a repetition.
     pub fn cut(&self, split: Split, index: LogIndex) -> Option<Cut> {
         let Lineage(mut cuts) = Some(self.lineage()).filter(|lineage| lineage.generation() < split.number)?;
