@@ -15,6 +15,7 @@ use raftduck_model::meta::{
     Change, Growth, Location, Meta, MetaCommand, MetaError, MetaReply, Partition, PartitionState, PartitionTarget,
     RecoveredPartition, Recovery, Replica, SplitRecord, StoreInfo,
 };
+use raftduck_model::tier::TierChange;
 use raftduck_model::{
     Append, BodyDigest, Column, Command, CommandBody, Distribution, Epoch, GroupId, KeyDigest, LogId, LogIndex,
     OnConflict, Part, PartitionId, Partitioning, ReplicaId, Rewrite, RowIds, SchemaVersion, Split, StoreId, Table,
@@ -104,6 +105,15 @@ fn commands() -> Vec<(Command, &'static str)> {
         (
             command(CommandBody::Cut(Split { number: 4, parent: PartitionId(1), child: PartitionId(8), bit: 1 })),
             include_str!("golden/cut.hex"),
+        ),
+        (
+            command(CommandBody::Tier(TierChange {
+                table: TableId(7),
+                keys: transaction(),
+                offloaded: rewrite().gone,
+                recalled: Some((SchemaVersion(2), Bytes::from_static(b"arrow"))),
+            })),
+            include_str!("golden/tier.hex"),
         ),
     ]
 }

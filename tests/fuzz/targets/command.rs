@@ -6,6 +6,7 @@ use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use raftduck_fuzz::write_seeds;
 use raftduck_model::kv::{Change, Compare, Expected, Transaction};
+use raftduck_model::tier::TierChange;
 use raftduck_model::{
     Append, BodyDigest, Column, Command, CommandBody, Distribution, KeyDigest, LogTime, Part, Rewrite, RowIds,
     SchemaVersion, Table, TableId,
@@ -67,6 +68,12 @@ fn seeds() -> Vec<Vec<u8>> {
         CommandBody::SetSchema(table),
         CommandBody::DropTable(TableId(9)),
         CommandBody::Maintenance(transaction.clone()),
+        CommandBody::Tier(TierChange {
+            table: TableId(7),
+            keys: transaction.clone(),
+            offloaded: rewrite.gone.clone(),
+            recalled: Some((SchemaVersion(2), Bytes::from_static(b"rows"))),
+        }),
         CommandBody::Transaction(transaction),
         CommandBody::Rewrite(rewrite),
     ];

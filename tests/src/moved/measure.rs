@@ -132,7 +132,7 @@ async fn compare_speeds(config: ClusterConfig) -> Result<()> {
     let fetched = async || {
         let metrics = Metrics::of(&cluster.worker_addresses()[0]).await?;
         let bytes = |what| metrics.value(&format!("raftduck_moved_traffic_bytes_total{{what=\"{what}\"}}"));
-        anyhow::Ok(bytes("fetched")? + bytes("cached")?)
+        anyhow::Ok(bytes("downloaded")? + bytes("cached")?)
     };
     let pages = "SELECT page, count(*), round(avg(ms)) FROM $t";
     let day = "ts >= current_date - 50 AND ts < current_date - 49";

@@ -1,6 +1,7 @@
 //! Tables whose old rows are in files. Each is compared with a twin that keeps its rows.
 
 mod buckets;
+mod fixture;
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +14,7 @@ use raftduck_tests::content::rows;
 use raftduck_tests::moved::{Twins, config, execute, parquet_files, settle};
 use raftduck_tests::types::AllTypes;
 use raftduck_tests::wait::until;
-use raftduck_wire::client::{Client, Rows, RowsOptions};
+use raftduck_wire::client::{Rows, RowsOptions};
 use raftduck_wire::http::{OperationKind, OperationRequest, SqlRequest, media};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -27,8 +28,13 @@ fn in_directory(folder: &Path, workers: u16) -> ClusterConfig {
     ClusterConfig { workers, partitions: 2, ..config(&locations.join(",")) }
 }
 
-async fn refusal(client: &Client, sql: &str) -> String {
-    execute(client, sql).await.map_or_else(|error| format!("{error:#}"), |rows| format!("no error: {rows}"))
+async fn refusal(cluster: &Cluster, sql: &str) -> Result<String> {
+    Ok(execute(&cluster.client(TIMEOUT)?, sql)
+        .await
+        .err()
+        .with_context(|| format!("no error: {sql}"))?
+        .root_cause()
+        .to_string())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -59,7 +65,7 @@ async fn old_rows_become_plain_parquet_and_return() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_move_is_refused_with_its_cause() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let (_cluster, client) = Cluster::start_with(in_directory(folder.path(), 1)).await?.with_client()?;
+    let (cluster, client) = Cluster::start_with(in_directory(folder.path(), 1)).await?.with_client()?;
     execute(&client, &format!("CREATE TABLE t (n INTEGER, ts TIMESTAMP) WITH ({MOVE})")).await?;
     for (sql, cause) in [
         (format!("CREATE TABLE u (n INTEGER PRIMARY KEY, ts DATE) WITH ({MOVE})"), "primary or unique key"),
@@ -70,8 +76,8 @@ async fn what_cannot_move_is_refused_with_its_cause() -> Result<()> {
         ("ALTER TABLE t ADD UNIQUE (n)".to_owned(), "primary or unique key"),
         ("ALTER TABLE t DROP ts".to_owned(), "move"),
     ] {
-        let refusal = refusal(&client, &sql).await;
-        assert!(refusal.rsplit_once(&sql).is_some_and(|(_, said)| said.contains(cause)), "{refusal}");
+        let refusal = refusal(&cluster, &sql).await?;
+        assert!(refusal.contains(cause), "{sql}: {refusal}");
     }
     Ok(())
 }
@@ -101,8 +107,8 @@ async fn keeps_values(within: &str) -> Result<()> {
     execute(&client, &format!("ALTER TABLE moved SET ({MOVE}, move_column = 'day')")).await?;
     assert_eq!(settle(&client, "moved").await?.rows, 3);
     compare().await?;
-    // Files are skipped by their statistics.
-    let columns = rows(&client, "SELECT column_name FROM (DESCRIBE kept)").await?;
+    // Files are skipped by their statistics, which structs do not have.
+    let columns = rows(&client, "SELECT column_name FROM (DESCRIBE kept) WHERE column_type NOT LIKE 'STRUCT%'").await?;
     for column in columns.as_array().context("no columns")?.iter().filter_map(|row| row[0].as_str()) {
         let constants = format!("SELECT \"{column}\"::VARCHAR FROM kept WHERE \"{column}\" IS NOT NULL");
         for constant in
@@ -121,6 +127,48 @@ async fn keeps_values(within: &str) -> Result<()> {
         execute(&client, &format!("ALTER TABLE moved {change}")).await?;
         settle(&client, "moved").await?;
         compare().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn conditions_that_convert_the_time_find_the_same_rows() -> Result<()> {
+    let (folder, mut random) = (tempfile::tempdir()?, StdRng::seed_from_u64(1));
+    let (_cluster, client) = Cluster::start_with(in_directory(folder.path(), 1)).await?.with_client()?;
+    let twins = Twins::create(&client, 1).await?;
+    // Samoa has skipped 2011-12-30, and Kwajalein has repeated most of 1969-09-30.
+    let days = ["2011-12-30", "1969-09-30", "2021-10-31"];
+    for kind in ["DATE", "TIMESTAMP", "TIMESTAMP_NS", "TIMESTAMPTZ"] {
+        let times = format!("unnest({days:?}::TIMESTAMP[]) + to_hours(range)").replace('"', "'");
+        twins
+            .change(&format!("CREATE OR REPLACE TABLE $t AS SELECT ({times})::{kind} AS ts FROM range(-120, 120)"))
+            .await?;
+        execute(&client, &format!("ALTER TABLE moved SET ({MOVE})")).await?;
+        settle(&client, "moved").await?;
+        for _ in 0..60 {
+            let hours = random.random_range(-30..50);
+            let mut pick = |choices: &[&'static str]| choices.choose(&mut random).copied().unwrap_or_default();
+            let zone = pick(&["UTC", "Pacific/Apia", "Pacific/Kwajalein", "Europe/Berlin"]);
+            let value = pick(&["ts", "ts::DATE", "ts::TIMESTAMP", "ts::TIMESTAMPTZ"]);
+            let limit = format!(
+                "(TIMESTAMP '{}' + INTERVAL ({hours}) HOUR)::{}",
+                pick(&days),
+                pick(&["DATE", "TIMESTAMP", "TIMESTAMPTZ"])
+            );
+            let limit = if hours % 9 == 0 {
+                pick(&["'infinity'", "DATE '5000000-01-01'", "NULL", "'2011-12-30 23:00+14'"])
+            } else {
+                &limit
+            };
+            let sql = format!(
+                "SET TimeZone = '{zone}'; SELECT count(*) FROM $t WHERE {value} {} {limit}",
+                pick(&["<", "<=", "=", ">", ">="])
+            );
+            if execute(&client, &sql.replace("$t", "kept")).await.is_ok() {
+                twins.compare_on(&sql).await?;
+            }
+        }
     }
     Ok(())
 }
@@ -254,7 +302,7 @@ async fn a_damaged_or_missing_file_ends_only_its_query() -> Result<()> {
     let flipped = Vec::from_iter(content.iter().enumerate().map(|(place, byte)| byte ^ u8::from(place % 50 == 9)));
     for damaged in [Some(flipped), Some(content[..content.len() / 2].to_vec()), None] {
         damaged.map_or_else(|| fs::remove_file(&file), |content| fs::write(&file, content))?;
-        let refusal = refusal(&client, &Twins::DIGEST.replace("$t", "moved")).await;
+        let refusal = refusal(&cluster, &Twins::DIGEST.replace("$t", "moved")).await?;
         assert!(refusal.contains(&*name), "{refusal}");
         twins.compare_on(Twins::RECENT).await?;
     }

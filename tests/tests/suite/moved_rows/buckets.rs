@@ -11,6 +11,8 @@ use raftduck_wire::client::Client;
 use super::{MOVE, refusal};
 use crate::buckets::mock::{Fault, Mock};
 
+const RECENT_IN_A_ZONE: &str = "SET TimeZone = 'Asia/Kolkata'; SELECT sum(v) FROM $t WHERE ts > now() - INTERVAL 1 DAY";
+
 /// Without a cache. The gateway rarely looks for dead files, so all requests for files are the worker's.
 async fn start(mock: &Mock) -> Result<(Cluster, Client)> {
     let config = config(&mock.location.replacen("b=", "cold=", 1));
@@ -27,13 +29,13 @@ async fn a_query_fetches_only_its_days() -> Result<()> {
     let mock = Mock::start().await?;
     let (cluster, client) = start(&mock).await?;
     let twins = Twins::create(&client, 400_000).await?;
-    execute(&client, "ALTER TABLE moved SET (move_after = '2 days', move_to = 'cold')").await?;
+    execute(&client, "ALTER TABLE moved SET (move_after = '4 days', move_to = 'cold')").await?;
     let stored = settle(&client, "moved").await?.bytes as f64;
     let fetched_by = async |sql: &str| {
         let fetched = async || {
             Metrics::of(&cluster.worker_addresses()[0])
                 .await?
-                .value(r#"raftduck_moved_traffic_bytes_total{what="fetched"}"#)
+                .value(r#"raftduck_moved_traffic_bytes_total{what="downloaded"}"#)
         };
         let before = fetched().await?;
         twins.compare_on(sql).await?;
@@ -51,6 +53,12 @@ async fn a_query_fetches_only_its_days() -> Result<()> {
             assert_eq!(fetched_by(&sql).await?, 0.0, "{sql}");
         }
     }
+    twins.change("ALTER TABLE $t ALTER ts TYPE TIMESTAMP").await?;
+    // Until then, the files have no bounds of the new type.
+    until("the files are written again", TIMEOUT, async || {
+        fetched_by(RECENT_IN_A_ZONE).await.ok().filter(|bytes| *bytes == 0.0)
+    })
+    .await?;
     let one_day =
         fetched_by(&format!("{} WHERE ts >= current_date - 50 AND ts < current_date - 49", Twins::DIGEST)).await?;
     assert!(one_day > 0.0 && one_day <= 0.03 * stored, "{one_day} of {stored} bytes");
@@ -63,15 +71,15 @@ async fn a_query_fetches_only_its_days() -> Result<()> {
 #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn only_what_needs_the_bucket_fails_without_it() -> Result<()> {
     let mock = Mock::start().await?;
-    let (_cluster, client) = start(&mock).await?;
+    let (cluster, client) = start(&mock).await?;
     let twins = Twins::create(&client, 5_000).await?;
     execute(&client, &format!("ALTER TABLE moved SET ({MOVE})")).await?;
     settle(&client, "moved").await?;
 
     mock.state.lock().faults = vec![Fault::Error(403, "AccessDenied"); 10_000];
     for sql in ["SELECT sum(v) FROM moved", "DELETE FROM moved WHERE n = 4999"] {
-        let refusal = refusal(&client, sql).await;
-        assert!(refusal.contains("cold") && refusal.contains("AccessDenied"), "{refusal}");
+        let refusal = refusal(&cluster, sql).await?;
+        assert!(refusal.contains(".parquet") && refusal.contains("AccessDenied"), "{refusal}");
     }
     twins.change("INSERT INTO $t VALUES (-1, current_date, 1, 'new'), (-2, current_date - 90, 2, 'late')").await?;
     twins.change("UPDATE $t SET v = 7 WHERE ts > current_date - 5").await?;
