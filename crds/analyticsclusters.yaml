@@ -577,6 +577,11 @@ spec:
                       - Machine
                       - Anonymous
                       type: string
+                    movedRows:
+                      description: |-
+                        Whether tables may move their old rows here, with the option `move_to`. Workers then get its Secrets and its
+                        claim too, so a change restarts them one by one.
+                      type: boolean
                     name:
                       description: The name by which backups and statements refer to it.
                       maxLength: 40

@@ -57,8 +57,8 @@ pub use read_index::catch_up;
 pub use records::{Membership, Replicas, VolumeRecords};
 pub use replicas::ReplicaError;
 pub use rows::{
-    AppliedKey, Decision, FileSizes, InvalidRows, NewFile, PartitionRows, QueryAnswer, QueryOutcome, Range, RowStore,
-    Statement, TableError, Tier, TierOutcome,
+    AppliedKey, Decision, FileSizes, InvalidRows, MovePauses, NewFile, PartitionRows, QueryAnswer, QueryOutcome, Range,
+    RowStore, Statement, TableError, Tier, TierOutcome,
 };
 pub use transactions::snapshot::Reader;
 

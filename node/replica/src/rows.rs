@@ -23,7 +23,7 @@ use raftduck_wire::proto::store::query_frame::Frame;
 use raftduck_wire::proto::store::{Premise, QueryError, QueryFrame, RowsPart};
 use serde::{Deserialize, Serialize};
 
-pub use self::tier::{FileSizes, NewFile, Tier, TierOutcome};
+pub use self::tier::{FileSizes, MovePauses, NewFile, Tier, TierOutcome};
 
 /// The rows of all partitions on a store.
 pub trait RowStore: Send + Sync + 'static {

@@ -10,7 +10,7 @@ use raftduck_duckdb::{ProcessShares, SpillFolder, spill_limit};
 use raftduck_engine::{Compaction, IndexKeys, OpenError, Store as Engine, StoreOptions, TableIndexes};
 use raftduck_model::Table;
 use raftduck_model::meta::Meta;
-use raftduck_replica::{Config, Member, MemberParts, Membership, Tcp};
+use raftduck_replica::{Config, Member, MemberParts, Membership, MovePauses, Tcp};
 use raftduck_sql::indexed_expressions;
 use raftduck_tier::Files;
 use raftduck_wal::{OpenError as LogError, Options, RealDisk, Wal, abort_process};
@@ -37,9 +37,10 @@ const UNAPPLIED_BYTES: usize = 64 << 20;
 const IN_FLIGHT_BYTES: usize = 128 << 20;
 /// The cache of moved rows takes a tenth of the volume, but no more than this.
 const DEFAULT_CACHE_BYTES: u64 = 20 << 30;
-/// See [`raftduck_replica::Tier::pause`]. Tests with small tables have the shorter one.
-const MOVE_PAUSE: Duration = Duration::from_secs(1);
-const EAGER_MOVE_PAUSE: Duration = Duration::from_millis(5);
+const MOVE_PAUSES: MovePauses = MovePauses { search: Duration::from_secs(1), remainder: Duration::from_secs(600) };
+/// For tests with small tables.
+const EAGER_MOVE_PAUSES: MovePauses =
+    MovePauses { search: Duration::from_millis(30), remainder: Duration::from_millis(500) };
 /// How often the volume's record is checked for the cluster's new level.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -106,9 +107,9 @@ impl Store {
         }
         let (space_sender, space) = watch::channel(Space::Enough);
         let (is_crowded, is_eager) = (Arc::<AtomicBool>::default(), config.compaction == Compaction::Eager);
-        let pause = if is_eager { EAGER_MOVE_PAUSE } else { MOVE_PAUSE };
+        let pauses = if is_eager { EAGER_MOVE_PAUSES } else { MOVE_PAUSES };
         let tier =
-            EngineTier { engine: engine.clone(), files: files.clone(), is_crowded: Arc::clone(&is_crowded), pause };
+            EngineTier { engine: engine.clone(), files: files.clone(), is_crowded: Arc::clone(&is_crowded), pauses };
         tokio::spawn(stop.clone().run_until_cancelled_owned(limit_cache(files.clone(), cache_bytes, space.clone())));
         let member = Member::open(MemberParts {
             store: volume.store(),

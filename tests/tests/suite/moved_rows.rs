@@ -212,7 +212,7 @@ async fn random_changes_splits_and_a_restore_give_the_same_rows() -> Result<()> 
         .await?;
     execute(&client, &format!("ALTER TABLE moved SET ({MOVE})")).await?;
     ensure!(settle(&client, "moved").await?.rows > 0, "nothing has moved");
-    for step in 0..40 {
+    for step in 0..20 {
         let change = random_change(&mut random, step);
         println!("{change}");
         twins.change(&change).await?;

@@ -21,8 +21,7 @@ pub trait Tier: Send + Sync {
     /// Whether the volume would soon be full if old rows came faster than they leave.
     fn is_crowded(&self) -> bool;
 
-    /// How long a leader waits between two searches for old rows at least.
-    fn pause(&self) -> Duration;
+    fn pauses(&self) -> MovePauses;
 
     /// Their number, up to `most`.
     fn count<'a>(&'a self, old: &'a OldRows, most: u64) -> TierOutcome<'a, u64>;
@@ -56,6 +55,15 @@ pub type TierOutcome<'a, T> = BoxFuture<'a, Result<T, String>>;
 pub struct FileSizes {
     pub rows: u64,
     pub unpacked_bytes: u64,
+}
+
+/// How long a leader waits.
+#[derive(Clone, Copy, Debug)]
+pub struct MovePauses {
+    /// The least time between two searches for old rows.
+    pub search: Duration,
+    /// The most until too few rows for a full file move. It is no shorter.
+    pub remainder: Duration,
 }
 
 /// One that is not uploaded yet.

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::future::ready;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use raftduck_consensus::machine::ApplyWaiter;
@@ -29,9 +28,8 @@ use crate::watch::Watch;
 const CONCURRENCY: usize = 2;
 /// A table with few old rows is searched after so many pauses.
 const IDLE_PAUSES: u32 = 10;
-/// Too few rows for a full file move so often within the table's `move_after`, and at least after this time.
+/// Too few rows for a full file move so often within the table's `move_after`.
 const REMAINDERS: u32 = 16;
-const MAX_REMAINDER_WAIT: Duration = Duration::from_secs(600);
 /// On a crowded volume, the so manyth part of a file is enough. On a full one, only its ids fit into an entry.
 const SMALL_FILE_DIVISOR: u64 = 64;
 
@@ -49,7 +47,7 @@ pub(crate) async fn run(member: Arc<Member>) {
         let steps = stream::iter(rounds).buffer_unordered(CONCURRENCY).filter(|is_busy| ready(*is_busy)).count().await;
         member.tiering.end_pass(began);
         if steps == 0 {
-            watch.changed(Some(tier.pause() * if tiered.is_empty() { IDLE_PAUSES } else { 1 })).await;
+            watch.changed(Some(tier.pauses().search * if tiered.is_empty() { IDLE_PAUSES } else { 1 })).await;
         }
     }
 }
@@ -64,7 +62,7 @@ impl Led<'_> {
             return false;
         }
         let Some(caught_up) = self.local.leadership().map(|leadership| leadership.caught_up()) else { return false };
-        if timeout(self.tier.pause(), caught_up).await != Ok(true) {
+        if timeout(self.tier.pauses().search, caught_up).await != Ok(true) {
             return false;
         }
         // A transaction may still undo the version that it has made.
@@ -77,7 +75,7 @@ impl Led<'_> {
                 Err(TierError::Overtaken) => {}
                 Err(error) => {
                     tracing::warn!(table = table.name, partition = %self.partition(), %error, "rows are not moved yet");
-                    progress.fail(table.id, error.to_string(), self.tier.pause());
+                    progress.fail(table.id, error.to_string(), self.tier.pauses().search);
                 }
             }
         }
@@ -123,13 +121,13 @@ impl Led<'_> {
             }
             search.clone()
         });
-        let (now, pause, is_crowded) = (Instant::now(), self.tier.pause(), self.tier.is_crowded());
+        let (now, pause, is_crowded) = (Instant::now(), self.tier.pauses().search, self.tier.is_crowded());
         let Some(tiering) = table.tiering().filter(|_| search.next.is_none_or(|next| next <= now)) else {
             return Ok(false);
         };
         let Some(old) = self.old_rows(table) else { return Ok(false) };
         let (full, wait) =
-            (self.tier.sizes().rows, (tiering.age / REMAINDERS).clamp(pause, MAX_REMAINDER_WAIT.min(600 * pause)));
+            (self.tier.sizes().rows, (tiering.age / REMAINDERS).clamp(pause, self.tier.pauses().remainder));
         let (found, small) = (self.tier.count(&old, full).await?, full.div_ceil(SMALL_FILE_DIVISOR));
         let is_behind = found >= if is_crowded { small } else { full };
         if !is_behind && (found == 0 || search.next_remainder.is_some_and(|next| now < next)) {

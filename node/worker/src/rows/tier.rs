@@ -4,7 +4,6 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::{UInt32Type, UInt64Type};
@@ -15,7 +14,7 @@ use raftduck_engine::Store;
 use raftduck_model::bounds::Condition;
 use raftduck_model::tier::{FileName, OldRows, Slice, Slices};
 use raftduck_model::{PartitionId, Table, TableId, limits};
-use raftduck_replica::{FileSizes, NewFile, Tier, TierOutcome};
+use raftduck_replica::{FileSizes, MovePauses, NewFile, Tier, TierOutcome};
 use raftduck_rows::batch;
 use raftduck_tier::{Encoded, Error, Files, HeldSlice, Layout, Request, RowGroup};
 use tokio::task::spawn_blocking;
@@ -25,7 +24,7 @@ pub(crate) struct EngineTier {
     pub files: Files,
     /// See [`Tier::is_crowded`].
     pub is_crowded: Arc<AtomicBool>,
-    pub pause: Duration,
+    pub pauses: MovePauses,
 }
 
 impl Tier for EngineTier {
@@ -45,8 +44,8 @@ impl Tier for EngineTier {
         self.is_crowded.load(Relaxed)
     }
 
-    fn pause(&self) -> Duration {
-        self.pause
+    fn pauses(&self) -> MovePauses {
+        self.pauses
     }
 
     fn count<'a>(&'a self, old: &'a OldRows, most: u64) -> TierOutcome<'a, u64> {

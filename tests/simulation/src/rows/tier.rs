@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftduck_model::tier::{self, Chunk, File, FileName, OldRows, Slice, Slices};
 use raftduck_model::{PartitionId, RowIds, Table, TableId};
-use raftduck_replica::{FileSizes, NewFile, Tier, TierOutcome};
+use raftduck_replica::{FileSizes, MovePauses, NewFile, Tier, TierOutcome};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{MemoryRows, decode, encode};
@@ -15,7 +15,7 @@ use crate::bucket::MovedRow;
 const FILE_ROWS: u64 = 12;
 /// A recall takes several entries if it has more rows.
 const PIECE_ROWS: usize = 3;
-const PAUSE: Duration = Duration::from_millis(40);
+const PAUSES: MovePauses = MovePauses { search: Duration::from_millis(40), remainder: Duration::from_secs(1) };
 /// How long a request takes: usually, and rarely.
 const LATENCY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(3));
 const FAILURE_PERCENT: u32 = 2;
@@ -83,8 +83,8 @@ impl Tier for MemoryRows {
         self.store.0.as_u128().is_multiple_of(2)
     }
 
-    fn pause(&self) -> Duration {
-        PAUSE
+    fn pauses(&self) -> MovePauses {
+        PAUSES
     }
 
     fn count<'a>(&'a self, old: &'a OldRows, most: u64) -> TierOutcome<'a, u64> {
