@@ -74,6 +74,7 @@ async fn what_cannot_move_is_refused_with_its_cause() -> Result<()> {
         ("ALTER TABLE t SET (move_to = 'elsewhere')".to_owned(), "cold, colder"),
         ("ALTER TABLE t SET (move_after = 'soon')".to_owned(), "move_after"),
         ("ALTER TABLE t ADD UNIQUE (n)".to_owned(), "primary or unique key"),
+        ("ALTER TABLE t ADD PRIMARY KEY (n)".to_owned(), "table \"t\" cannot have both"),
         ("ALTER TABLE t DROP ts".to_owned(), "move"),
     ] {
         let refusal = refusal(&cluster, &sql).await?;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftduck_consensus::machine::ApplyWaiter;
-use raftduck_model::tier::{FileName, UPLOAD};
+use raftduck_model::tier::{FileName, OldRows, UPLOAD};
 use raftduck_model::{GroupId, TableId};
 use raftduck_wire::proto::store::{MovedFile, MovedRows, TiersRequest, TiersResponse};
 
@@ -39,6 +39,17 @@ fn files(led: Led<'_>) -> Vec<MovedFile> {
 
 async fn tables(led: Led<'_>, counts_pending: bool) -> Vec<MovedRows> {
     let (meta, mut all) = (led.member.meta.borrow().clone(), BTreeMap::<(TableId, String), MovedRows>::new());
+    // These first, so that rows which move meanwhile are not missed.
+    for (table, tiering) in meta.tables.values().filter_map(|table| Some((table, table.tiering()?))) {
+        let mut counted = Ok(0);
+        if let Some(old) = led.old_rows(table).filter(|_| counts_pending) {
+            // Also those of transactions that the partition has not settled yet.
+            counted = led.tier.count(&OldRows { settled: u64::MAX, ..old }, i64::MAX as u64).await;
+        }
+        let sum = all.entry((table.id, tiering.location.to_owned())).or_default();
+        sum.pending_rows += counted.as_ref().copied().unwrap_or_default();
+        sum.error = counted.err().unwrap_or_default();
+    }
     for table in led.tables().iter().filter_map(|id| meta.tables.get(id)) {
         for slice in led.slices(table.id).iter().filter(|slice| slice.deleted_by.is_none()) {
             let (sum, rows) = (all.entry((table.id, slice.file.name.location.clone())).or_default(), slice.rows.into());
@@ -46,15 +57,6 @@ async fn tables(led: Led<'_>, counts_pending: bool) -> Vec<MovedRows> {
                 (sum.files + 1, sum.rows + rows, sum.bytes + slice.share(slice.file.bytes));
             sum.pending_rows += if led.is_misplaced(table, slice) { rows } else { 0 };
         }
-    }
-    for (table, tiering) in meta.tables.values().filter_map(|table| Some((table, table.tiering()?))) {
-        let mut counted = Ok(0);
-        if let Some(old) = led.old_rows(table).filter(|_| counts_pending) {
-            counted = led.tier.count(&old, i64::MAX as u64).await;
-        }
-        let sum = all.entry((table.id, tiering.location.to_owned())).or_default();
-        sum.pending_rows += counted.as_ref().copied().unwrap_or_default();
-        sum.error = counted.err().unwrap_or_default();
     }
     let named = |((table, location), sum): ((TableId, String), MovedRows)| {
         let error = led.member.tiering.error(table).unwrap_or_else(|| sum.error.clone());

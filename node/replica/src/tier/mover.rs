@@ -73,6 +73,8 @@ impl Led<'_> {
             match self.step(table).await {
                 Ok(has_changed) => is_busy |= has_changed,
                 Err(TierError::Overtaken) => {}
+                // It was altered or dropped meanwhile.
+                Err(_) if self.member.meta.borrow().tables.get(&table.id) != Some(table) => {}
                 Err(error) => {
                     tracing::warn!(table = table.name, partition = %self.partition(), %error, "rows are not moved yet");
                     progress.fail(table.id, error.to_string(), self.tier.pauses().search);

@@ -40,7 +40,11 @@ fn refuse_moved_rows(folder: &str) -> Result<(), StatementError> {
     let is_it = |name: &&str| {
         name.to_ascii_lowercase().strip_prefix(MOVED_ROWS_PREFIX).is_some_and(|id| Uuid::try_parse(id).is_ok())
     };
-    let refusal = |name| forbidden(format!("{name:?} is the directory of rows that a cluster has moved there"));
+    let refusal = |name| {
+        forbidden(format!(
+            "{name:?} is the directory of rows that a cluster has moved there: query their table, or name other directories"
+        ))
+    };
     folder.split('/').find(is_it).map_or(Ok(()), |name| Err(refusal(name)))
 }
 
