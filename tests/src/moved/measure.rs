@@ -15,6 +15,8 @@ use crate::metrics::Metrics;
 use crate::minio::Minio;
 
 const MOVE: &str = "move_after = '2 days', move_to = 'cold'";
+/// After a change of the options, the last rows do not wait for a fuller file.
+const HURRY: &str = "SET (move_after = '47 hours')";
 /// About 50 MiB that do not compress.
 const BATCH_ROWS: u64 = 200_000;
 const ROW_BYTES: u64 = 256;
@@ -80,6 +82,7 @@ async fn exceed_volume(config: ClusterConfig, bytes: u64) -> Result<()> {
             report(&mut cluster, &format!("{} of {batches} batches loaded", batch + 1), began)?;
         }
     }
+    execute(&client, &format!("ALTER TABLE large {HURRY}")).await?;
     let Moved { files, rows, bytes: moved } = settle(&client, "large").await?;
     println!("{rows} rows take {} MiB in {files} files, beside a volume of {} MiB", moved >> 20, bytes >> 20);
     let (digest, began) = ("SELECT count(*), sum(n), sum(hash(n, ts, payload)) FROM large", Instant::now());
@@ -125,8 +128,7 @@ async fn compare_speeds(config: ClusterConfig) -> Result<()> {
             .await?;
         }
     }
-    execute(&client, "ALTER TABLE moved SET (move_after = '3 days'); ALTER TABLE moved SET (move_after = '2 days')")
-        .await?;
+    execute(&client, &format!("ALTER TABLE moved {HURRY}")).await?;
     let stored = settle_most(&client).await?;
     execute(&client, "VACUUM").await?;
     let fetched = async || {
@@ -168,7 +170,7 @@ async fn compare_speeds(config: ClusterConfig) -> Result<()> {
     Ok(())
 }
 
-/// Returns the bytes of the files. Rows keep getting old, and the last of them wait for a fuller file.
+/// Returns the bytes of the files. Rows keep getting old, so some are always pending.
 async fn settle_most(client: &Client) -> Result<u64> {
     let sql = format!("SELECT bytes::DOUBLE FROM raftduck.moved_rows WHERE pending_rows < {}", EVENTS / 1_000);
     let bytes = async || query(client, &sql).await.ok()?[0][0].as_f64();

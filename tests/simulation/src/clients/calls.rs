@@ -78,7 +78,9 @@ impl Clients {
                 Some(_) if self.random.percent(LOST_ANSWER_PERCENT) => {}
                 Some(Outcome::Written(written)) => return Some(Ok(written)),
                 Some(Outcome::Refused(refused)) => match refused.code() {
-                    Code::Blocked | Code::Overtaken | Code::Moved | Code::TxnEnded => return Some(Err(refused)),
+                    Code::Blocked | Code::Overtaken | Code::Moved | Code::TxnEnded | Code::Location => {
+                        return Some(Err(refused));
+                    }
                     Code::Busy | Code::DiskFull | Code::SchemaBehind | Code::UnknownOutcome => {}
                     _ => self.check.fail(format!("a part of a transaction is refused: {}", refused.detail)),
                 },
