@@ -61,6 +61,7 @@ jobs:
         - clients
         - drivers --short
         - backup
+        - moved
         - http
     steps:
     # A runner's disk may have as little as 14 GB free, and stores refuse rows on one that is nearly full.
@@ -84,7 +85,7 @@ jobs:
         restore-keys: corpora-
     # It installs psql and MinIO. The runner has Miniconda, Java and Maven.
     - name: Install micromamba
-      if: startsWith(matrix.chore, 'drivers') || matrix.chore == 'backup'
+      if: startsWith(matrix.chore, 'drivers') || matrix.chore == 'backup' || matrix.chore == 'moved'
       run: |
         "$CONDA/bin/conda" create --yes --quiet --prefix "$RUNNER_TEMP/micromamba" \
           --override-channels --channel conda-forge micromamba=2

@@ -24,7 +24,7 @@ const CONTENTS: &[(&str, &[&str])] = &[
     ("A part of `e2e`", &["alerts"]),
     ("Checks that only GitHub runs", &["compose", "http"]),
     ("Files that are generated from the code (--check only compares)", &["docs", "charts", "console"]),
-    ("Long tests", &["backup", "chaos", "combinations", "logic", "rows", "scale", "soak", "statements"]),
+    ("Long tests", &["backup", "chaos", "combinations", "logic", "moved", "rows", "scale", "soak", "statements"]),
     (
         "Benchmarks (`raftduck bench` measures ingest and queries)",
         &["clickbench", "idle", "opening", "peers", "results", "tpc"],

@@ -81,6 +81,14 @@ impl Queries {
         format!("rowid BETWEEN {low} AND {high} AND {}", self.is_in(after, upto))
     }
 
+    /// The same range in a form by which a scan skips files of moved rows, each of which has one partition.
+    pub(super) fn is_in_each(&self, after: &Positions, upto: &Positions) -> String {
+        let ranges =
+            self.0.iter().map(|id| (id, after.get(*id), upto.get(*id))).filter(|(_, after, upto)| after < upto);
+        let ranges = ranges.map(|(id, after, upto)| format!(" OR _part = {id} AND _idx > {after} AND _idx <= {upto}"));
+        format!("(false{})", String::from_iter(ranges))
+    }
+
     /// The condition for the rows of these writes.
     pub(super) fn is_written_by(writes: &[PendingWrites]) -> String {
         let (least, slots) = (writes.iter().map(|it| it.first).min().unwrap_or_default(), u64::from(Slot::MAX.0));
