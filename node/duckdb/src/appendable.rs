@@ -5,7 +5,10 @@
 //! list array for every 2048 rows of it. So intervals are passed as text that DuckDB casts back, NULLs of structs are
 //! copied to their fields, and every batch is divided into pieces.
 
+mod chunk_writer;
+mod dictionary;
 mod texts;
+mod vector;
 
 use std::error::Error;
 use std::sync::Arc;
@@ -16,13 +19,13 @@ use arrow::array::{
 };
 use arrow::buffer::NullBuffer;
 use arrow::compute::{cast, take};
-use arrow::datatypes::{DataType, Field, IntervalMonthDayNanoType, IntervalUnit, Schema, SchemaRef};
+use arrow::datatypes::{DataType, Field, FieldRef, IntervalMonthDayNanoType, IntervalUnit, Schema, SchemaRef};
 use arrow::error::ArrowError;
+use duckdb::Appender;
 use duckdb::core::{DataChunkHandle, LogicalTypeHandle};
-use duckdb::vtab::arrow::write_arrow_array_to_vector;
 use duckdb::vtab::to_duckdb_logical_type_for_field;
-use duckdb::{Appender, ffi};
 
+pub(crate) use self::chunk_writer::ChunkWriter;
 use crate::allocation_limit;
 use crate::fault::Fault;
 
@@ -31,14 +34,21 @@ pub const PIECE: usize = 2048;
 
 /// Converts the batch for DuckDB, and divides it into pieces of one vector each.
 pub(crate) fn pieces(batch: &RecordBatch) -> Result<Vec<RecordBatch>, ArrowError> {
-    let is_plain =
-        |kind: &DataType| !kind.is_nested() && !matches!(kind, DataType::Interval(_) | DataType::Dictionary(..));
-    let plain = batch.schema().fields().iter().all(|field| is_plain(field.data_type()));
+    divide(batch, is_plain)
+}
+
+/// The same for a [`ChunkWriter`], which also takes columns of texts as dictionaries.
+pub(crate) fn encoded_pieces(batch: &RecordBatch) -> Result<Vec<RecordBatch>, ArrowError> {
+    divide(batch, |kind| is_plain(kind) || dictionary::is_encoded_text(kind))
+}
+
+fn divide(batch: &RecordBatch, is_kept: fn(&DataType) -> bool) -> Result<Vec<RecordBatch>, ArrowError> {
+    let plain = batch.schema().fields().iter().all(|field| is_kept(field.data_type()));
     let starts = (0..batch.num_rows()).step_by(PIECE);
     starts
         .map(|from| {
             let rows = PIECE.min(batch.num_rows() - from);
-            if plain { Ok(batch.slice(from, rows)) } else { piece(batch, from, rows) }
+            if plain { Ok(batch.slice(from, rows)) } else { piece(batch, from, rows, is_kept) }
         })
         .collect()
 }
@@ -52,7 +62,7 @@ pub fn append(appender: &mut Appender<'_>, batch: &RecordBatch) -> Result<(), Fa
 
 /// The schema of the [`pieces`] of batches that have this one.
 pub(crate) fn schema(schema: SchemaRef) -> Result<SchemaRef, ArrowError> {
-    Ok(piece(&RecordBatch::new_empty(schema), 0, 0)?.schema())
+    Ok(piece(&RecordBatch::new_empty(schema), 0, 0, is_plain)?.schema())
 }
 
 /// DuckDB's types for the columns of pieces with this schema.
@@ -63,67 +73,37 @@ pub(crate) fn types(schema: &Schema) -> Result<Vec<LogicalTypeHandle>, Box<dyn E
 /// Makes a piece the output of a table function, whose columns have to be the [`types`] of its schema. Without a piece,
 /// the scan ends.
 pub(crate) fn write_chunk(piece: Option<&RecordBatch>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
-    // SAFETY: The chunk is alive.
-    #[expect(unsafe_code, reason = "the other API has no such handle")]
+    // SAFETY: The chunk is alive, and the caller's `bind` has given it these types.
+    #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for a chunk's raw vectors")]
     unsafe {
-        write_raw_chunk(piece, output.get_ptr())
+        ChunkWriter::default().write(piece, output.get_ptr())
     }
 }
 
-/// # Safety
-/// The chunk has to be alive.
-#[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for a reference to a vector")]
-pub(crate) unsafe fn write_raw_chunk(
-    piece: Option<&RecordBatch>,
-    output: ffi::duckdb_data_chunk,
-) -> Result<(), Box<dyn Error>> {
-    allocation_limit::exempt(|| {
-        // Texts and lists in `output` would count against DuckDB's memory limit. At that limit, its C API throws a C++
-        // exception, which aborts the process when it reaches Rust. A chunk of our own has no such limit.
-        let chunk = piece.map(chunk_of).transpose()?;
-        // SAFETY: Both chunks are alive and have these columns, with the types from `types`. A reference shares the
-        // ownership of the vector's buffer, so `chunk` may be dropped before `output` is read.
-        unsafe {
-            if let Some(chunk) = chunk {
-                for column in 0..ffi::duckdb_data_chunk_get_column_count(output).min(chunk.num_columns() as u64) {
-                    let [to, from] = [output, chunk.get_ptr()].map(|of| ffi::duckdb_data_chunk_get_vector(of, column));
-                    ffi::duckdb_vector_reference_vector(to, from);
-                }
-            }
-            ffi::duckdb_data_chunk_set_size(output, piece.map_or(0, RecordBatch::num_rows) as u64);
-        }
-        Ok(())
-    })
-}
-
-#[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for a chunk's raw vectors")]
-fn chunk_of(piece: &RecordBatch) -> Result<DataChunkHandle, Box<dyn Error>> {
-    if piece.num_rows() > PIECE {
-        return Err("the rows do not fit into one vector".into());
-    }
-    let chunk = DataChunkHandle::new(&types(piece.schema_ref())?);
-    for (place, column) in (0..).zip(piece.columns()) {
-        // SAFETY: The chunk is alive and has this column.
-        let mut vector = unsafe { ffi::duckdb_data_chunk_get_vector(chunk.get_ptr(), place) };
-        match column.as_string_opt() {
-            // SAFETY: The vector has the array's type, and room for its rows.
-            Some(values) => unsafe { texts::write(values, vector) },
-            None => write_arrow_array_to_vector(column, &mut vector)?,
-        }
-    }
-    chunk.set_len(piece.num_rows());
-    Ok(chunk)
-}
-
-fn piece(batch: &RecordBatch, from: usize, rows: usize) -> Result<RecordBatch, ArrowError> {
+fn piece(
+    batch: &RecordBatch,
+    from: usize,
+    rows: usize,
+    is_kept: fn(&DataType) -> bool,
+) -> Result<RecordBatch, ArrowError> {
     let indices = UInt32Array::from_iter_values((from..from + rows).map(|row| row as u32));
-    // `take` copies only the values of the selected lists, while a slice keeps all of them.
-    let cut = |column: &ArrayRef| {
-        if has_list(column.data_type()) { take(column, &indices, None) } else { Ok(column.slice(from, rows)) }
+    let cut = |(field, column): (&FieldRef, &ArrayRef)| {
+        let column = match column.data_type() {
+            kind if is_kept(kind) => column.slice(from, rows),
+            // `take` copies only the values of the selected lists, while a slice keeps all of them.
+            kind if has_list(kind) => rewrite(&take(column, &indices, None)?)?,
+            _ => rewrite(&column.slice(from, rows))?,
+        };
+        Ok((Field::clone(field).with_data_type(column.data_type().clone()), column))
     };
-    let columns = batch.columns().iter().map(cut).collect::<Result<Vec<_>, _>>()?;
-    let rows: ArrayRef = Arc::new(StructArray::from(RecordBatch::try_new(batch.schema(), columns)?));
-    Ok(rewrite(&rows)?.as_struct().into())
+    let columns = batch.schema_ref().fields().iter().zip(batch.columns()).map(cut);
+    let (fields, columns): (Vec<_>, _) = columns.collect::<Result<_, ArrowError>>()?;
+    RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)
+}
+
+/// Whether a column of this type needs no conversion.
+fn is_plain(kind: &DataType) -> bool {
+    !kind.is_nested() && !matches!(kind, DataType::Interval(_) | DataType::Dictionary(..))
 }
 
 fn has_list(kind: &DataType) -> bool {

@@ -9,15 +9,14 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::SchemaRef;
 use parking_lot::Mutex;
 use raftduck_model::bounds::{Bounds, Condition};
 use raftduck_model::{Column, ColumnType, Table};
-use raftduck_rows::batch::value_bytes;
 
 pub(crate) use self::extension::register;
-use crate::appendable;
+use crate::appendable::{self, ChunkWriter};
 use crate::fault::Fault;
 use crate::scanned::ScanStats;
 use crate::sql::quoted;
@@ -29,7 +28,7 @@ const PARAMETER: &str = "number";
 /// All sources. Their numbers are random, so that no statement can name that of another.
 static SOURCES: Mutex<BTreeMap<i64, Arc<Registered>>> = Mutex::new(BTreeMap::new());
 
-/// Some of a scan's rows, with the columns that were asked for.
+/// Some of a scan's rows, with the columns that were asked for. One of texts may be a dictionary with keys of `Int32`.
 pub type Batches = Box<dyn Iterator<Item = Result<RecordBatch, String>> + Send>;
 
 pub trait Source: Send + Sync {
@@ -138,6 +137,7 @@ struct Bound {
 struct Cursor {
     batches: Option<Batches>,
     pieces: std::vec::IntoIter<RecordBatch>,
+    writer: ChunkWriter,
 }
 
 impl Cursor {
@@ -145,12 +145,12 @@ impl Cursor {
     fn next(&mut self, registered: &Registered, scan: &dyn Scan) -> Result<Option<RecordBatch>, String> {
         loop {
             if let Some(piece) = self.pieces.next() {
-                *registered.read.lock() +=
-                    ScanStats { rows: piece.num_rows() as u64, bytes: value_bytes(&piece) as u64 };
                 return Ok(Some(piece));
             }
             if let Some(batch) = self.batches.as_mut().and_then(Iterator::next) {
-                self.pieces = appendable::pieces(&batch?).map_err(|error| error.to_string())?.into_iter();
+                let batch = batch?;
+                *registered.read.lock() += ScanStats { rows: batch.num_rows() as u64, bytes: plain_bytes(&batch) };
+                self.pieces = appendable::encoded_pieces(&batch).map_err(|error| error.to_string())?.into_iter();
                 continue;
             }
             self.batches = None;
@@ -158,6 +158,16 @@ impl Cursor {
             self.batches = Some(batches);
         }
     }
+}
+
+/// About the size of its values without dictionaries, each of which many batches share.
+fn plain_bytes(batch: &RecordBatch) -> u64 {
+    let size = |array: &ArrayRef| array.to_data().get_slice_memory_size().unwrap_or_default() as u64;
+    let of_column = |column: &ArrayRef| match column.as_any_dictionary_opt().map(|it| it.values()) {
+        Some(values) => size(values) * column.len() as u64 / values.len().max(1) as u64,
+        None => size(column),
+    };
+    batch.columns().iter().map(of_column).sum()
 }
 
 #[cfg(test)]

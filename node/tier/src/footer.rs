@@ -3,7 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use arrow::datatypes::DataType;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
+use parquet::basic::Encoding;
+use parquet::errors::ParquetError;
 use parquet::file::FOOTER_SIZE;
 use parquet::file::metadata::{KeyValue, ParquetMetaDataReader, RowGroupMetaData};
 use parquet::schema::types::SchemaDescriptor;
@@ -11,7 +14,7 @@ use raftduck_model::tier::Chunk;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::error::Error;
-use crate::layout::Layout;
+use crate::layout::{Layout, with_types};
 
 /// Its value has the XXH3 of each chunk in 16 hexadecimal digits, one row group after the other.
 const HASHES_KEY: &str = "raftduck:xxh3";
@@ -30,6 +33,31 @@ impl Footer {
         let hashes = pairs.find(|pair| pair.key == HASHES_KEY).and_then(|pair| pair.value.clone()).unwrap_or_default();
         let options = ArrowReaderOptions::new().with_schema(Arc::clone(&layout.stored));
         Ok(Self { metadata: ArrowReaderMetadata::try_new(Arc::new(metadata), options)?, hashes })
+    }
+
+    /// Metadata by which those of these columns stay dictionaries that are such, and texts, in all of a row group.
+    pub(crate) fn with_dictionaries(
+        &self,
+        group: usize,
+        columns: &[usize],
+    ) -> Result<ArrowReaderMetadata, ParquetError> {
+        let (metadata, schema) = (self.metadata.metadata(), self.metadata.schema());
+        let is_encoded = |leaf| {
+            let encodings = metadata.row_group(group).column(leaf).page_encoding_stats_mask();
+            encodings.is_some_and(|it| it.is_only(Encoding::RLE_DICTIONARY))
+        };
+        let kind = |column: usize| match schema.field(column).data_type() {
+            DataType::Utf8
+                if columns.contains(&column) && leaves(self.metadata.parquet_schema(), column).all(is_encoded) =>
+            {
+                DataType::Dictionary(Box::new(DataType::Int32), Box::new(DataType::Utf8))
+            }
+            kind => kind.clone(),
+        };
+        ArrowReaderMetadata::try_new(
+            Arc::clone(metadata),
+            ArrowReaderOptions::new().with_schema(with_types(schema, kind)),
+        )
     }
 
     /// Each with the positions of its rows in the file.

@@ -77,3 +77,9 @@ impl Layout {
         Ok(RecordBatch::try_new(arrow_schema::of_table(&self.logged), logged.collect::<Result<_, _>>()?)?)
     }
 }
+
+/// The schema with the types that a function gives for the positions of its columns.
+pub(crate) fn with_types(schema: &Schema, kind: impl Fn(usize) -> DataType) -> SchemaRef {
+    let fields = schema.fields().iter().enumerate().map(|(place, it)| Field::clone(it).with_data_type(kind(place)));
+    Arc::new(Schema::new(Vec::from_iter(fields)))
+}

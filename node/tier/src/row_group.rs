@@ -17,7 +17,7 @@ use raftduck_rows::keys::key_hashes;
 
 use crate::error::Error;
 use crate::footer::Footer;
-use crate::layout::Layout;
+use crate::layout::{Layout, with_types};
 use crate::request::{HeldSlice, Request};
 
 /// A multiple of DuckDB's vector size.
@@ -32,6 +32,12 @@ pub struct RowGroup {
     pub(crate) request: Arc<Request>,
     /// None for a whole slice whose rows are only counted.
     pub(crate) fetched: Option<Fetched>,
+}
+
+#[derive(Clone, Copy)]
+enum Texts {
+    Plain,
+    AsStored,
 }
 
 pub(crate) struct Fetched {
@@ -55,16 +61,27 @@ impl RowGroup {
 
     /// Its rows, with the columns of the request.
     pub fn batches(self) -> Result<Batches, Error> {
+        self.decode(Texts::Plain)
+    }
+
+    /// The same, but a column of texts that is stored as a dictionary stays one.
+    pub fn encoded_batches(self) -> Result<Batches, Error> {
+        self.decode(Texts::AsStored)
+    }
+
+    fn decode(self, texts: Texts) -> Result<Batches, Error> {
         let stored = self.request.stored_columns();
         let selected = self.fetched.as_ref().map(|fetched| self.selected(fetched)).transpose()?.flatten();
         let rows = match (&self.fetched, selected) {
-            (Some(fetched), selected) if !stored.is_empty() => Box::new(fetched.reader(&stored, selected)?) as Box<_>,
+            (Some(fetched), selected) if !stored.is_empty() => {
+                Box::new(fetched.reader(&stored, selected, texts)?) as Box<_>
+            }
             (_, Some(selected)) => without_columns(selected.into_iter().filter(|it| *it).count()),
             (Some(fetched), None) => without_columns(fetched.rows.len()),
             (None, None) => without_columns(self.held.1.rows as usize),
         };
         let (HeldSlice(part, slice), request) = (self.held, self.request);
-        let schema = Arc::new(request.layout.scanned.project(&request.columns)?);
+        let (scanned, mut schema) = (request.layout.scanned.project(&request.columns)?, None);
         Ok(Box::new(rows.map(move |rows| {
             let (rows, mut columns) = (rows?, Vec::<ArrayRef>::new());
             for column in &request.columns {
@@ -75,7 +92,8 @@ impl RowGroup {
                     _ => Arc::clone(rows.column(stored.partition_point(|it| it + Layout::INDEX < *column))),
                 });
             }
-            Ok(RecordBatch::try_new(Arc::clone(&schema), columns)?)
+            let schema = schema.get_or_insert_with(|| with_types(&scanned, |place| columns[place].data_type().clone()));
+            Ok(RecordBatch::try_new(Arc::clone(schema), columns)?)
         })))
     }
 
@@ -107,7 +125,7 @@ impl RowGroup {
         }
         let mut retain = |column: usize, is_hashed: bool, is_kept: &dyn Fn(u64) -> bool| {
             let mut flags = selected.iter_mut();
-            for batch in fetched.reader(&[column], None)? {
+            for batch in fetched.reader(&[column], None, Texts::Plain)? {
                 let values = Arc::clone(batch?.column(0));
                 let values = if is_hashed { key_hashes(&values) } else { indexes(&values) };
                 let values = values.ok_or_else(|| Error::Format("a partition key has no hash".to_owned()))?;
@@ -137,8 +155,17 @@ fn without_columns(rows: usize) -> Box<dyn Iterator<Item = arrow::error::Result<
 }
 
 impl Fetched {
-    fn reader(&self, columns: &[usize], selected: Option<Vec<bool>>) -> Result<ParquetRecordBatchReader, ParquetError> {
-        let (chunks, metadata) = (Chunks(Arc::clone(&self.chunks)), self.footer.metadata.clone());
+    fn reader(
+        &self,
+        columns: &[usize],
+        selected: Option<Vec<bool>>,
+        texts: Texts,
+    ) -> Result<ParquetRecordBatchReader, ParquetError> {
+        let metadata = match texts {
+            Texts::Plain => self.footer.metadata.clone(),
+            Texts::AsStored => self.footer.with_dictionaries(self.number, columns)?,
+        };
+        let chunks = Chunks(Arc::clone(&self.chunks));
         let columns = ProjectionMask::roots(metadata.parquet_schema(), columns.iter().copied());
         let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(chunks, metadata);
         let reader = reader.with_row_groups(vec![self.number]).with_projection(columns).with_batch_size(BATCH_ROWS);

@@ -14,17 +14,19 @@ use crate::layout::Layout;
 use crate::request::{HeldSlice, Request};
 use crate::row_group::{Fetched, RowGroup};
 
-/// So many footers, and so many row groups, are on their way or wait for the reader.
-const READ_AHEAD: usize = 8;
+/// So many footers, and so many row groups, are on their way or wait for the reader: one for each CPU, within these limits.
+const MIN_READ_AHEAD: usize = 8;
+const MAX_READ_AHEAD: usize = 32;
 
 impl Files {
     /// The row groups in the order of the slices. Nothing is fetched before the first is asked for.
     pub fn scan(&self, slices: Vec<HeldSlice>, request: Request) -> BoxStream<'static, Result<RowGroup, Error>> {
         let (request, planner, fetcher) = (Arc::new(request), self.clone(), self.clone());
+        let ahead = self.runtime().metrics().num_workers().clamp(MIN_READ_AHEAD, MAX_READ_AHEAD);
         let plans =
             stream::iter(slices).map(move |held| planner.spawn(planner.clone().plan(held, Arc::clone(&request))));
-        let groups = plans.buffered(READ_AHEAD).map_ok(|groups| stream::iter(groups).map(Ok)).try_flatten();
-        groups.map_ok(move |group| fetcher.spawn(fetcher.clone().fetch(group))).try_buffered(READ_AHEAD).boxed()
+        let groups = plans.buffered(ahead).map_ok(|groups| stream::iter(groups).map(Ok)).try_flatten();
+        groups.map_ok(move |group| fetcher.spawn(fetcher.clone().fetch(group))).try_buffered(ahead).boxed()
     }
 
     /// As a task, so that it goes on while the reader is busy.

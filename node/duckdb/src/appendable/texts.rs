@@ -1,6 +1,5 @@
 //! Writes texts into a vector of DuckDB. The `duckdb` crate calls the library for each, which checks its UTF-8 again.
 
-use arrow::array::{Array, StringArray};
 use duckdb::ffi;
 
 /// A `duckdb_string_t` that holds its text itself. DuckDB compares all of its bytes, so the unused ones are zero.
@@ -25,11 +24,19 @@ impl InlinedText {
 /// # Safety
 /// The vector has to be a live, flat one of VARCHAR, with room for all texts.
 #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for these functions")]
-pub(super) unsafe fn write(texts: &StringArray, vector: ffi::duckdb_vector) {
+pub(super) unsafe fn write<'a>(texts: impl Iterator<Item = Option<&'a str>>, vector: ffi::duckdb_vector) {
     // SAFETY: The caller vouches for the vector, and a `str` is valid UTF-8.
     unsafe {
-        let slots = ffi::duckdb_vector_get_data(vector).cast::<InlinedText>();
-        for (row, text) in texts.iter().map(Option::unwrap_or_default).enumerate() {
+        let (slots, mut validity) = (ffi::duckdb_vector_get_data(vector).cast::<InlinedText>(), None);
+        for (row, text) in texts.enumerate() {
+            if text.is_none() {
+                let validity = *validity.get_or_insert_with(|| {
+                    ffi::duckdb_vector_ensure_validity_writable(vector);
+                    ffi::duckdb_vector_get_validity(vector)
+                });
+                ffi::duckdb_validity_set_row_invalid(validity, row as u64);
+            }
+            let text = text.unwrap_or_default();
             match InlinedText::new(text) {
                 Some(inlined) => slots.add(row).write(inlined),
                 None => ffi::duckdb_unsafe_vector_assign_string_element_len(
@@ -40,13 +47,6 @@ pub(super) unsafe fn write(texts: &StringArray, vector: ffi::duckdb_vector) {
                 ),
             }
         }
-        if texts.null_count() > 0 {
-            ffi::duckdb_vector_ensure_validity_writable(vector);
-            let validity = ffi::duckdb_vector_get_validity(vector);
-            for row in (0..texts.len()).filter(|row| texts.is_null(*row)) {
-                ffi::duckdb_validity_set_row_invalid(validity, row as u64);
-            }
-        }
     }
 }
 
@@ -54,10 +54,9 @@ pub(super) unsafe fn write(texts: &StringArray, vector: ffi::duckdb_vector) {
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::{ArrayRef, RecordBatch};
+    use arrow::array::{ArrayRef, RecordBatch, StringArray};
     use duckdb::Connection;
 
-    use super::*;
     use crate::appendable::PIECE;
     use crate::insert;
 

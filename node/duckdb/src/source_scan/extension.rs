@@ -169,7 +169,7 @@ unsafe extern "C" fn fill(
             let cursor = &mut *get!(duckdb_v2_table_function_exec_get_local_state(info))?.cast::<Cursor>();
             let piece = registered.noted(cursor.next(registered, scan.as_ref()))?;
             let output = get!(duckdb_v2_table_function_exec_get_output_chunk(info))?;
-            appendable::write_raw_chunk(piece.as_ref(), output.cast()).map_err(|error| error.to_string())
+            cursor.writer.write(piece.as_ref(), output.cast()).map_err(|error| error.to_string())
         });
     }
 }

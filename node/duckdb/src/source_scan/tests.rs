@@ -1,5 +1,8 @@
-use arrow::array::{ArrayRef, AsArray, Date32Array, Int32Array, StringArray, TimestampMicrosecondArray};
-use arrow::datatypes::{Date32Type, Int32Type, TimestampMicrosecondType};
+use arrow::array::{
+    ArrayRef, AsArray, Date32Array, DictionaryArray, Int32Array, StringArray, TimestampMicrosecondArray,
+};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, Date32Type, Int32Type, TimestampMicrosecondType};
 use duckdb::Connection;
 use raftduck_model::bounds::Value;
 use raftduck_rows::arrow_schema;
@@ -106,5 +109,49 @@ fn each_mention_of_a_source_has_its_own_condition() {
         "FROM (FROM @ QUALIFY row_number() OVER (PARTITION BY day ORDER BY ts DESC) = 1) WHERE n < 40",
     ] {
         assert_eq!(answer(&connection, &sql.replace('@', "s")), answer(&connection, &sql.replace('@', "t")), "{sql}");
+    }
+}
+
+/// Gives its batches as they are. Its only column is asked for.
+struct Given(Vec<RecordBatch>);
+
+impl Source for Given {
+    fn rows(&self) -> u64 {
+        self.0.iter().map(|batch| batch.num_rows() as u64).sum()
+    }
+
+    fn scan(&self, _: &[usize], _: &Condition) -> Result<Arc<dyn Scan>, String> {
+        Ok(Arc::new(Once(Mutex::new(Some(Box::new(self.0.clone().into_iter().map(Ok)))))))
+    }
+}
+
+#[test]
+fn dictionaries_give_the_results_of_plain_texts() {
+    let encoded = |distinct: usize, rows: usize| {
+        let text = |place: usize| format!("{}{place}", "é".repeat(place % 9));
+        let keys = (0..rows).map(|row| (distinct > 0 && row % 11 != 3).then(|| (row * 7 % distinct) as i32));
+        let texts = Arc::new(StringArray::from_iter_values((0..distinct).map(text)));
+        Arc::new(DictionaryArray::new(Int32Array::from_iter(keys), texts)) as ArrayRef
+    };
+    let plain = |array: &ArrayRef| cast(array, &DataType::Utf8).unwrap();
+    let large = encoded(3_000, 9_000);
+    let arrays =
+        [encoded(5, 5_000), large.slice(1, 10), plain(&large), large.slice(4_001, 4_000), encoded(0, 3), encoded(4, 1)];
+    let table = Table { columns: vec![Column::new("s", ColumnType::Varchar)], ..Table::default() };
+    let (connection, _) = open();
+    let _scans = [("encoded", arrays.to_vec()), ("plain", arrays.iter().map(plain).collect())].map(|(name, arrays)| {
+        let batches = arrays.into_iter().map(|array| RecordBatch::try_from_iter([("s", array)]).unwrap());
+        let scan = SourceScan::new(arrow_schema::of_table(&table), Arc::new(Given(batches.collect()))).unwrap();
+        connection.execute_batch(&format!("CREATE VIEW {name} AS {}", scan.select(&table))).unwrap();
+        scan
+    });
+    for sql in [
+        "SELECT s, row_number() OVER () FROM @",
+        "SELECT s, count(*) FROM @ GROUP BY s",
+        "SELECT upper(s), length(s) FROM @ WHERE s LIKE '%é1%' OR s IS NULL",
+        "WITH w AS MATERIALIZED (FROM @) SELECT count(*), max(a.s) FROM w a JOIN w b ON a.s = b.s || '1'",
+    ] {
+        let [encoded, plain] = ["encoded", "plain"].map(|view| answer(&connection, &sql.replace('@', view)));
+        assert_eq!(encoded, plain, "{sql}");
     }
 }

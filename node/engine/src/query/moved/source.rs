@@ -93,7 +93,7 @@ impl Scan for RunningScan {
                 Err(_) => {}
             }
         };
-        Ok(Some(Box::new(group.batches().map_err(failure)?.map(|rows| rows.map_err(failure)))))
+        Ok(Some(Box::new(group.encoded_batches().map_err(failure)?.map(|rows| rows.map_err(failure)))))
     }
 }
 
