@@ -44,6 +44,12 @@ impl Options {
         for (name, value) in given {
             options.set(Setting { name, value }, &mut dialect)?;
         }
+        if options.all_varchar {
+            // Any notation will do for texts, and a given one raises no doubt.
+            for (name, value) in [("decimal", "both"), ("date_format", "ymd")] {
+                dialect.set(name, value).map_err(|error| error.to_string())?;
+            }
+        }
         options.dialect = dialect.pairs().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         let is_given = |names: &[&str]| given.iter().any(|(name, _)| names.contains(&name.as_str()));
         let has = |name: &str| options.dialect.iter().any(|(set, _)| set == name);

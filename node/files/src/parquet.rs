@@ -12,7 +12,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use raftduck_duckdb::RemoteFiles;
 use raftduck_duckdb::source_scan::{Batches, Scan};
-use raftduck_formats::common_type;
+use raftduck_formats::PartialType;
 use raftduck_model::Column;
 
 use self::footer::{Footer, Footers};
@@ -28,16 +28,21 @@ const AHEAD_BYTES: u64 = 8 << 20;
 pub(crate) fn inspect(set: &FileSet, remote: &RemoteFiles) -> Result<Schema, String> {
     let count = if set.options.union_by_name { set.files.len() } else { 1 };
     let mut footers = Footers::new((0..count).collect());
-    let (mut stored, mut rows, mut bytes) = (Vec::<Column>::new(), 0.0, 0.0);
+    let (mut stored, mut rows, mut bytes) = (Vec::<(Column, PartialType)>::new(), 0.0, 0.0);
     while let Some(footer) = footers.next(set, remote)? {
         let known = stored.len();
         set.with_file(footer.file, || {
-            for column in footer.columns(set.options.binary_as_string)? {
-                match stored.iter_mut().take(known).find(|it| it.name.eq_ignore_ascii_case(&column.name)) {
-                    None => stored.push(column),
-                    Some(Column { name, kind, .. }) => {
-                        let conflict = format!("column {name:?} is {}, and {kind} in other files", column.kind);
-                        *kind = common_type(kind, &column.kind).ok_or(conflict)?;
+            let columns = footer.columns(set.options.binary_as_string)?;
+            for (column, field) in columns.into_iter().zip(footer.reader.schema().fields()) {
+                let shown = PartialType::of_arrow(&column.kind, field.data_type(), None);
+                match stored.iter_mut().take(known).find(|(it, _)| it.name.eq_ignore_ascii_case(&column.name)) {
+                    None => stored.push((column, shown)),
+                    Some((Column { name, kind, .. }, seen)) => {
+                        let conflict = || format!("column {name:?} is {}, and {kind} in other files", column.kind);
+                        *seen = std::mem::take(seen).join(shown, false).ok_or_else(conflict)?;
+                        if *kind != column.kind {
+                            *kind = seen.kind();
+                        }
                     }
                 }
             }
@@ -47,6 +52,7 @@ pub(crate) fn inspect(set: &FileSet, remote: &RemoteFiles) -> Result<Schema, Str
         bytes += set.size(footer.file) as f64;
     }
     let all_bytes: f64 = set.files.iter().map(|file| file.size as f64).sum();
+    let stored = stored.into_iter().map(|(column, _)| column).collect();
     Ok(Schema { stored, rows: (rows * all_bytes / bytes) as u64, ..Schema::default() })
 }
 

@@ -1,4 +1,5 @@
-//! The columns that the names of files supply: Hive's partitions, and `filename`. Their types and order are DuckDB's.
+//! The columns that the names of files supply: Hive's partitions, and `filename`. Their order is DuckDB's, and so are the
+//! types of values in a standard notation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub(crate) struct Constant {
 
 impl Constant {
     fn new(name: &str, kind: ColumnType, texts: &[Option<String>]) -> Result<Self, String> {
-        let is_kept = |text: &&str| kind == ColumnType::Varchar || !text.is_empty();
+        let is_kept = |text: &&str| kind == ColumnType::Varchar || !(text.is_empty() || is_null_word(text));
         let texts: ArrayRef = Arc::new(StringArray::from_iter(texts.iter().map(|it| it.as_deref().filter(is_kept))));
         let values = convert(&texts, &kind).map_err(|error| format!("the directories for {name:?}: {error}"))?;
         let is_number = kind.is_integer() || matches!(kind, ColumnType::Date | ColumnType::Timestamp);
@@ -93,20 +94,27 @@ fn partitions(set: &FileSet) -> Result<BTreeMap<String, Vec<Option<String>>>, St
 
 fn common_type(set: &FileSet, name: &str, texts: &[Option<String>]) -> ColumnType {
     let mut kinds = texts.iter().zip(&set.files).filter_map(|(text, file)| {
-        let text = text.as_ref()?;
+        let text = text.as_ref().filter(|text| !is_null_word(text))?;
         // A value with escapes stays text.
         Some(if file.name.contains(&format!("/{name}={text}/")) { type_of(text) } else { ColumnType::Varchar })
     });
     kinds.next().filter(|first| kinds.all(|kind| kind == *first)).unwrap_or(ColumnType::Varchar)
 }
 
-/// A number with leading zeros stays text.
+/// It stands for NULL, except among texts.
+fn is_null_word(text: &str) -> bool {
+    text.eq_ignore_ascii_case("null")
+}
+
+/// A number with leading zeros stays text, and so does a time with an offset.
 fn type_of(text: &str) -> ColumnType {
     let has_date =
         text.get(..10).is_some_and(|day| day.parse::<jiff::civil::Date>().is_ok_and(|it| it.to_string() == day));
     match text.len() {
         10 if has_date => ColumnType::Date,
-        16.. if has_date && text.parse::<jiff::civil::DateTime>().is_ok() => ColumnType::Timestamp,
+        16.. if has_date && !text[10..].contains(['+', '-']) && text.parse::<jiff::civil::DateTime>().is_ok() => {
+            ColumnType::Timestamp
+        }
         _ if text.parse::<i64>().is_ok_and(|number| number.to_string() == text) => ColumnType::BigInt,
         _ => ColumnType::Varchar,
     }

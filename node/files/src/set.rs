@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use raftduck_model::Column;
 use serde::{Deserialize, Serialize};
 
+use crate::dialect::Dialect;
 use crate::options::Options;
 
 /// The error for one who reads files through a view, and may see only some of their rows.
@@ -34,6 +35,7 @@ pub struct Schema {
     pub columns: Vec<Column>,
     /// The columns within the files, without those that their names supply.
     pub(crate) stored: Vec<Column>,
+    pub(crate) dialect: Dialect,
     /// An estimate.
     pub(crate) rows: u64,
     /// What is skipped or interpreted, for people.

@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use raftduck_duckdb::RemoteFiles;
 use raftduck_duckdb::source_scan::{Batches, Scan};
 use raftduck_formats::{
-    DataFile, Detected, Format as BodyFormat, IngestError, MESSAGE_BYTES, MemoryReserver, NewTable, Request, detect,
-    read_within,
+    DataFile, Detected, IngestError, MESSAGE_BYTES, MemoryReserver, NewTable, Request, detect, read_within,
 };
 use raftduck_model::{Column, ColumnType, Table};
 
 use self::download::{Download, SAMPLE_BYTES};
+use crate::dialect::Dialect;
 use crate::options::{Format, Options};
 use crate::selection::Selection;
 use crate::set::{Failure, FileSet, Schema};
@@ -30,47 +30,91 @@ const ROW_BYTES: u64 = 100;
 const PARSER_STACK_BYTES: usize = 4 << 20;
 
 pub(crate) fn inspect(set: &FileSet, remote: &RemoteFiles) -> Result<Schema, String> {
-    let (options, dialect) = (&set.options, set.options.dialect()?);
-    let rows = set.files.iter().map(|file| file.size / ROW_BYTES + 1).sum();
-    if !options.columns.is_empty() {
-        return Ok(Schema { stored: options.columns.clone(), rows, ..Schema::default() });
-    }
-    let (mut table, mut notes, mut sampled) = (NewTable::default(), Vec::new(), Vec::new());
-    for file in 0..set.files.len() {
-        let is_enough = sampled.len() >= SAMPLE_FILES || sampled.iter().sum::<u64>() >= SAMPLE_BYTES;
-        if is_enough && !options.union_by_name && !options.surveys_all {
-            break;
+    let (options, mut survey) = (&set.options, Survey::new(Dialect::default(), Vec::new()));
+    let mut file = 0;
+    while file < set.files.len() && (!survey.is_enough() || options.union_by_name || options.surveys_all) {
+        match survey.add(set, remote, file)? {
+            // The texts before it were read without what it has settled.
+            Some(notes) if survey.sizes.len() > 1 => (survey, file) = (Survey::new(survey.dialect, notes), 0),
+            _ => file += 1,
         }
-        set.with_file(file, || {
-            let download = Download { remote, file, size: set.size(file), dialect: &dialect, spilled: &Arc::default() };
-            let texts = if options.surveys_all { download.whole()? } else { download.sample()? };
-            for text in &texts.files {
-                let request = Request { is_partial: texts.is_partial, ..Request::new(&dialect, None) };
-                let mut found = detected(text, options, request)?;
-                table.add(&mut found)?;
-                found.notes.retain(|note| notes.len() < MAX_NOTES && !notes.contains(note));
-                notes.append(&mut found.notes);
-                sampled.push(set.size(file));
-            }
-            Ok(())
-        })?;
     }
-    let mut stored = table.finish("", &dialect, &mut notes).map_err(|error| error.to_string())?.columns;
+    let Survey { table, dialect, mut notes, doubt, .. } = survey;
+    doubt.map_or(Ok(()), Err)?;
+    let mut stored = options.columns.clone();
+    if stored.is_empty() {
+        stored = table.finish("", &options.dialect()?, &mut notes).map_err(|error| error.to_string())?.columns;
+    }
     if options.all_varchar {
         stored = stored.into_iter().map(|column| Column::new(column.name, ColumnType::Varchar)).collect();
     }
     if stored.is_empty() {
         return Err("the files have no columns: set columns = {'name': 'TYPE'}".to_owned());
     }
-    Ok(Schema { stored, rows, notes, ..Schema::default() })
+    let rows = set.files.iter().map(|file| file.size / ROW_BYTES + 1).sum();
+    Ok(Schema { stored, dialect, rows, notes, ..Schema::default() })
 }
 
-fn detected(text: &DataFile, options: &Options, request: Request<'_>) -> Result<Detected, Failure> {
-    let is_csv = options.format == Format::Csv;
-    let found = detect(text, Request { format: is_csv.then_some(BodyFormat::Csv), ..request })?;
-    match (found.format_name(text), options.is_array) {
-        ("csv" | "xlsx", _) if !is_csv => Err("it is not JSON".into()),
-        ("json", Some(false)) | ("ndjson", Some(true)) => {
+/// What the sampled files show.
+struct Survey {
+    table: NewTable,
+    dialect: Dialect,
+    notes: Vec<String>,
+    /// The error of the first file that can be read in several ways.
+    doubt: Option<String>,
+    sizes: Vec<u64>,
+}
+
+impl Survey {
+    fn new(dialect: Dialect, notes: Vec<String>) -> Self {
+        Self { table: NewTable::with_zones(), dialect, notes, doubt: None, sizes: Vec::new() }
+    }
+
+    fn is_enough(&self) -> bool {
+        self.sizes.len() >= SAMPLE_FILES || self.sizes.iter().sum::<u64>() >= SAMPLE_BYTES
+    }
+
+    /// Returns the file's notes if it settles more of the dialect.
+    fn add(&mut self, set: &FileSet, remote: &RemoteFiles, file: usize) -> Result<Option<Vec<String>>, String> {
+        let (options, size) = (&set.options, set.size(file));
+        let given = (!options.columns.is_empty()).then(|| table_of(&options.columns));
+        set.with_file(file, || {
+            let download = Download { remote, file, size, dialect: &options.dialect()?, spilled: &Arc::default() };
+            let texts = if options.surveys_all { download.whole()? } else { download.sample()? };
+            let mut settling = None;
+            for text in &texts.files {
+                self.sizes.push(size);
+                let dialect = self.dialect.options(options)?;
+                let request = Request { is_partial: texts.is_partial, ..Request::new(&dialect, given.as_ref()) };
+                let mut found = match detect(text, request) {
+                    Err(doubt) if Dialect::may_settle(&doubt) => {
+                        self.doubt = self.doubt.take().or(set.with_file::<()>(file, || Err(doubt.into())).err());
+                        continue;
+                    }
+                    found => of_format(found?, text, options)?,
+                };
+                if self.dialect.learn(&dialect, &found)? {
+                    settling = Some(found.notes.clone());
+                }
+                self.table.add(&mut found)?;
+                found.notes.retain(|note| self.notes.len() < MAX_NOTES && !self.notes.contains(note));
+                self.notes.append(&mut found.notes);
+            }
+            Ok(settling)
+        })
+    }
+}
+
+fn table_of(columns: &[Column]) -> Table {
+    Table { name: "sample".to_owned(), columns: columns.to_vec(), ..Table::default() }
+}
+
+/// Fails unless the text has the format that the call says.
+fn of_format(found: Detected, text: &DataFile, options: &Options) -> Result<Detected, Failure> {
+    match (found.format_name(text), options.format, options.is_array) {
+        ("csv" | "xlsx", Format::Json, _) => Err("it is not JSON".into()),
+        ("json" | "ndjson", Format::Csv, _) => Err("it is JSON: use read_json".into()),
+        ("json", _, Some(false)) | ("ndjson", _, Some(true)) => {
             Err("it is JSON of another format than the option says".into())
         }
         _ => Ok(found),
@@ -111,13 +155,16 @@ impl Scan for TextScan {
 
 fn read(selection: &Selection, file: usize, rows: &SyncSender<Result<RecordBatch, String>>) -> Result<(), Failure> {
     let (files, set) = (&selection.files, &selection.files.set);
-    let table = Table { name: "sample".to_owned(), columns: set.schema.stored.clone(), ..Table::default() };
+    let table = table_of(&set.schema.stored);
     // The limit is that of the process.
-    let (dialect, room): (_, MemoryReserver) = (set.options.dialect()?, Arc::new(|_| Ok(())));
+    let (dialect, room): (_, MemoryReserver) = (set.schema.dialect.options(&set.options)?, Arc::new(|_| Ok(())));
     let (remote, size, spilled) = (&files.remote, set.size(file), &files.spilled);
     let texts = Download { remote, file, size, dialect: &dialect, spilled }.whole()?;
     for text in &texts.files {
-        let found = detected(text, &set.options, Request::new(&dialect, Some(&table)))?;
+        let found = of_format(detect(text, Request::new(&dialect, Some(&table)))?, text, &set.options)?;
+        if !set.options.surveys_all {
+            set.schema.dialect.check(&dialect, &found)?;
+        }
         let mut chunks = found.chunks(text.input.reader()?);
         while let Some(records) = chunks.next_chunk()? {
             let (format, body) = records.body();

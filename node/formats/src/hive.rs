@@ -20,18 +20,23 @@ pub fn hive_folder(column: &str, value: Option<&str>) -> String {
 
 /// The columns in the folders of a file's path, with their values. NULL is the empty text.
 pub(crate) fn columns(path: &str) -> Vec<Pair> {
-    hive_values(path).into_iter().map(|(name, value)| Pair { name, value: value.unwrap_or_default() }).collect()
+    let pair = |(name, value): (String, Option<String>)| Pair { name, value: value.unwrap_or_default() };
+    values(path, &[NULL_VALUE, "NULL"]).into_iter().map(pair).collect()
 }
 
-/// The same, but NULL is none.
+/// The same, but NULL is none, and only Hive's own word stands for it.
 pub fn hive_values(path: &str) -> Vec<(String, Option<String>)> {
+    values(path, &[NULL_VALUE])
+}
+
+fn values(path: &str, nulls: &[&str]) -> Vec<(String, Option<String>)> {
     let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let (folders, _) = path.rsplit_once('/').unwrap_or_default();
     let mut columns: Vec<(String, _)> = Vec::new();
     for (name, value) in
         folders.split('/').filter_map(|folder| folder.split_once('=')).filter(|(name, _)| !name.is_empty())
     {
-        let is_null = matches!(value, NULL_VALUE | "NULL");
+        let is_null = nulls.contains(&value);
         let name = decoded(name);
         columns.retain(|(outer, _)| !outer.eq_ignore_ascii_case(&name));
         columns.push((name, (!is_null).then(|| decoded(value))));

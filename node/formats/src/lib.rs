@@ -43,7 +43,7 @@ pub use new_table::NewTable;
 pub use options::ReadOptions;
 pub use parse::arrow_types::convert;
 pub use parse::{MESSAGE_BYTES, ROWS_BYTES, check, read, read_within, reads_default};
-pub use partial_type::common_type;
+pub use partial_type::PartialType;
 pub use preview::{PREVIEW_ROWS, preview};
 pub use records::{ChunkReader, Records, TextFormat};
 pub use syntax::Syntax;

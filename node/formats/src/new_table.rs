@@ -16,9 +16,15 @@ pub struct NewTable {
     columns: Vec<(String, Guess)>,
     /// Positions by lower-case name.
     places: HashMap<String, usize>,
+    keeps_zones: bool,
 }
 
 impl NewTable {
+    /// One in which texts of times with an offset become `TIMESTAMPTZ`, and not the `TIMESTAMP` in UTC.
+    pub fn with_zones() -> Self {
+        Self { keeps_zones: true, ..Self::default() }
+    }
+
     /// Takes the columns of a file.
     ///
     /// # Errors
@@ -52,7 +58,9 @@ impl NewTable {
         for (name, guess) in self.columns {
             let kind = match options.given_types().find(|(given, _)| given.eq_ignore_ascii_case(&name)) {
                 Some((_, kind)) => kind.clone().into(),
-                None => joined(&name, inferred(&guess), guess.stated, guess.is_long || guess.whole > 15)?,
+                None => {
+                    joined(&name, inferred(&guess, self.keeps_zones), guess.stated, guess.is_long || guess.whole > 15)?
+                }
             };
             empty.extend(matches!(kind, PartialType::Unknown).then(|| name.clone()));
             columns.push(Column::new(name, kind.kind()));
@@ -64,13 +72,13 @@ impl NewTable {
     }
 }
 
-fn inferred(guess: &Guess) -> PartialType {
+fn inferred(guess: &Guess, keeps_zones: bool) -> PartialType {
     match &guess.kind {
         InferredType::Double if guess.is_long && guess.whole + guess.scale <= DECIMAL_DIGITS.into() => {
             ColumnType::Decimal { precision: DECIMAL_DIGITS, scale: guess.scale as u8 }.into()
         }
         InferredType::Double if guess.is_long => ColumnType::Varchar.into(),
-        kind => PartialType::of_inferred(kind),
+        kind => PartialType::of_inferred(kind, keeps_zones),
     }
 }
 

@@ -170,6 +170,7 @@ impl ReadOptions {
             ("header", "true" | "1" | "on") => self.set("header_rows", "1"),
             ("header", "false" | "0" | "off") => self.set("header_rows", "0"),
             ("delimiter" | "delim" | "sep", _) => self.set("separator", text),
+            ("decimal_separator", _) => self.set("decimal", text),
             ("nullstr", _) => self.set("null", text),
             ("dateformat", _) => self.set("date_format", text),
             ("timestampformat", _) => self.set("timestamp_format", text),

@@ -11,7 +11,7 @@ use crate::detect::infer::{InferredType, storable};
 pub(crate) const DECIMAL_DIGITS: u8 = 38;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) enum PartialType {
+pub enum PartialType {
     #[default]
     Unknown,
     /// The type of a part without values.
@@ -36,7 +36,7 @@ impl From<ColumnType> for PartialType {
 
 impl PartialType {
     /// Of Arrow's type `from`, which becomes `kind`. Without `values`, all parts that can have some are assumed to.
-    pub(crate) fn of_arrow(kind: &ColumnType, from: &DataType, values: Option<&ArrayRef>) -> Self {
+    pub fn of_arrow(kind: &ColumnType, from: &DataType, values: Option<&ArrayRef>) -> Self {
         match (kind, from) {
             (_, DataType::Null) => Self::Unknown,
             (_, DataType::Struct(fields)) if fields.is_empty() => Self::Unknown,
@@ -66,8 +66,8 @@ impl PartialType {
     }
 
     /// Of the values of CSV or JSON.
-    pub(crate) fn of_inferred(inferred: &InferredType) -> Self {
-        Self::of_stored(storable(inferred.clone().kind()), inferred)
+    pub(crate) fn of_inferred(inferred: &InferredType, keeps_zones: bool) -> Self {
+        Self::of_stored(storable(inferred.clone().kind(keeps_zones)), inferred)
     }
 
     fn of_stored(kind: ColumnType, inferred: &InferredType) -> Self {
@@ -83,7 +83,7 @@ impl PartialType {
     }
 
     /// A type that holds the values of both, if there is one. If a value `is_long`, a DOUBLE would round it.
-    pub(crate) fn join(self, other: Self, is_long: bool) -> Option<Self> {
+    pub fn join(self, other: Self, is_long: bool) -> Option<Self> {
         Some(match (self, other) {
             (Self::Unknown, known) | (known, Self::Unknown) => known,
             (known, Self::Declared(_)) | (Self::Declared(_), known) => known,
@@ -116,7 +116,7 @@ impl PartialType {
     }
 
     /// The type, with text for the parts of which nothing is known.
-    pub(crate) fn kind(&self) -> ColumnType {
+    pub fn kind(&self) -> ColumnType {
         match self {
             Self::Unknown => ColumnType::Varchar,
             Self::Declared(kind) | Self::Scalar(kind) => kind.clone(),
@@ -128,14 +128,9 @@ impl PartialType {
     }
 }
 
-/// A type that holds the values of both.
-pub fn common_type(one: &ColumnType, other: &ColumnType) -> Option<ColumnType> {
-    PartialType::from(one.clone()).join(other.clone().into(), false).map(|joined| joined.kind())
-}
-
 /// A scalar type that holds the values of both.
 fn common(one: &ColumnType, other: &ColumnType) -> Option<ColumnType> {
-    use ColumnType::{BigInt, Blob, Date, Decimal, Double, Float, HugeInt, Timestamp, UBigInt, Varchar};
+    use ColumnType::{BigInt, Blob, Date, Decimal, Double, Float, HugeInt, Timestamp, TimestampNs, UBigInt, Varchar};
     // The digits before and after the point.
     let digits = |kind: &ColumnType| match kind {
         Decimal { precision, scale } => Some((precision - scale, *scale)),
@@ -144,6 +139,7 @@ fn common(one: &ColumnType, other: &ColumnType) -> Option<ColumnType> {
     Some(match (one, other) {
         _ if one == other => one.clone(),
         (Date | Timestamp, Date | Timestamp) => Timestamp,
+        (Date | Timestamp | TimestampNs, Date | Timestamp | TimestampNs) => TimestampNs,
         (Float | Double, Float | Double) => Double,
         // Some programs do not mark text as such.
         (Varchar | Blob, Varchar | Blob) => Varchar,

@@ -2,6 +2,7 @@
 
 mod bucket;
 mod judged;
+mod sets;
 
 use std::fs;
 use std::path::PathBuf;

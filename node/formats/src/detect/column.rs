@@ -252,7 +252,7 @@ impl<'a> Column<'a> {
         {
             return false;
         }
-        self.guess.take(if text.len() == 10 { InferredType::Date } else { InferredType::Timestamp });
+        self.guess.take(if text.len() == 10 { InferredType::Date } else { InferredType::of_timestamp(text) });
         if let Some([b'.', fraction @ ..]) = bytes.get(19..)
             && fraction.iter().take_while(|digit| digit.is_ascii_digit()).skip(6).any(|digit| *digit != b'0')
         {
@@ -379,7 +379,11 @@ impl<'a> Column<'a> {
 }
 
 fn type_of(moment: Moment) -> InferredType {
-    if moment.time.is_some() { InferredType::Timestamp } else { InferredType::Date }
+    if moment.time.is_some() {
+        InferredType::Timestamp { is_zoned: moment.offset.is_some() }
+    } else {
+        InferredType::Date
+    }
 }
 
 /// Whether a column's name says that it has points in time, as `created_at` does and `response_time` does not.

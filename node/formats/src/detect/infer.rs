@@ -37,7 +37,10 @@ pub(crate) enum InferredType {
     },
     Date,
     Time,
-    Timestamp,
+    Timestamp {
+        /// Some have an offset from UTC.
+        is_zoned: bool,
+    },
     List(Box<InferredType>),
     Struct(Box<Fields>),
     Text,
@@ -52,7 +55,7 @@ pub(crate) fn infer_type(cell: Cell<'_>, untyped: bool) -> InferredType {
         Cell::Text(text) | Cell::Unquoted(text) => match text {
             _ if is_dated(text) && time::date(text).is_some() => InferredType::Date,
             // Text with only a date was recognised above.
-            _ if is_dated(text) && time::timestamp(text).is_some() => InferredType::Timestamp,
+            _ if is_dated(text) && time::timestamp(text).is_some() => InferredType::of_timestamp(text),
             _ if is_special(text) => InferredType::Special { with_integers: false },
             _ if !untyped => InferredType::Text,
             _ if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") => InferredType::Boolean,
@@ -120,6 +123,13 @@ fn number(text: &str) -> InferredType {
 const FIELDS: usize = 1_000;
 
 impl InferredType {
+    /// For a valid one in ISO 8601.
+    pub(crate) fn of_timestamp(text: &str) -> Self {
+        let after_minutes = text.as_bytes().get("2026-01-31 12:00".len()..).unwrap_or_default();
+        let is_zone = |byte: &u8| byte.is_ascii_alphabetic() || matches!(byte, b'+' | b'-');
+        Self::Timestamp { is_zoned: after_minutes.iter().any(is_zone) }
+    }
+
     /// Adds the type of one more value.
     pub(crate) fn take(&mut self, seen: Self) {
         *self = std::mem::replace(self, Self::Nothing).with(seen);
@@ -149,7 +159,8 @@ impl InferredType {
             | (Self::Special { .. }, Self::Integer { exact: false, .. }) => Self::Special { with_integers: true },
             (Self::Integer { exact: false, .. } | Self::Special { .. }, Self::Double)
             | (Self::Double, Self::Integer { exact: false, .. } | Self::Special { .. }) => Self::Double,
-            (Self::Date | Self::Timestamp, Self::Date | Self::Timestamp) => Self::Timestamp,
+            (Self::Date, time @ Self::Timestamp { .. }) | (time @ Self::Timestamp { .. }, Self::Date) => time,
+            (Self::Timestamp { .. }, Self::Timestamp { .. }) => Self::Timestamp { is_zoned: true },
             (Self::List(one), Self::List(other)) => Self::List(Box::new(one.with(*other))),
             (Self::Struct(mut fields), Self::Struct(more)) => {
                 fields.join(*more);
@@ -159,7 +170,8 @@ impl InferredType {
         }
     }
 
-    pub(crate) fn kind(self) -> ColumnType {
+    /// Unless it `keeps_zones`, times with an offset become those of UTC, without a zone.
+    pub(crate) fn kind(self, keeps_zones: bool) -> ColumnType {
         match self {
             Self::Nothing | Self::Text | Self::Special { with_integers: false } => ColumnType::Varchar,
             Self::Boolean => ColumnType::Boolean,
@@ -168,13 +180,14 @@ impl InferredType {
             Self::Double | Self::Special { with_integers: true } => ColumnType::Double,
             Self::Time => ColumnType::Time,
             Self::Date => ColumnType::Date,
-            Self::Timestamp => ColumnType::Timestamp,
-            Self::List(item) => ColumnType::List(Box::new(item.kind())),
+            Self::Timestamp { is_zoned: true } if keeps_zones => ColumnType::TimestampTz,
+            Self::Timestamp { .. } => ColumnType::Timestamp,
+            Self::List(item) => ColumnType::List(Box::new(item.kind(keeps_zones))),
             // DuckDB has no STRUCT without fields.
             Self::Struct(fields) if fields.all.is_empty() => ColumnType::Varchar,
-            Self::Struct(fields) => {
-                ColumnType::Struct(fields.all.into_iter().map(|(name, guess)| (name, guess.kind())).collect())
-            }
+            Self::Struct(fields) => ColumnType::Struct(
+                fields.all.into_iter().map(|(name, guess)| (name, guess.kind(keeps_zones))).collect(),
+            ),
         }
     }
 }

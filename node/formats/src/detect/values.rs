@@ -207,7 +207,7 @@ pub(super) fn remarks(column: &Column<'_>, options: &ReadOptions) -> Option<Stri
     let name = &column.name;
     let example = |sign| column.example(sign);
     let remark = match (column.target, &column.final_guess().kind) {
-        (Some(ColumnType::Timestamp | ColumnType::TimestampTz), _) | (None, InferredType::Timestamp) => {
+        (Some(ColumnType::Timestamp | ColumnType::TimestampTz), _) | (None, InferredType::Timestamp { .. }) => {
             format!("keeps microseconds, and not all digits of {:?}", example(Sign::Nanos)?)
         }
         (Some(kind), _) if is_numeric(kind) => match (example(Sign::Code), example(Sign::Currency), kind) {

@@ -236,12 +236,12 @@ fn lengths(values: &ArrayRef) -> Vec<usize> {
     offsets.map_or_else(|| vec![16; values.len()], |offsets| offsets.lengths().collect())
 }
 
-/// Converts an array to a column's type, if the column accepts its values.
+/// Converts an array to a column's type, if the column accepts its values. Fields that a STRUCT lacks are left out.
 pub fn convert(array: &ArrayRef, kind: &ColumnType) -> Result<ArrayRef, ArrowError> {
-    if !values_fit(array, kind, UnknownFields::Refused) {
+    if !values_fit(array, kind, UnknownFields::Ignored) {
         return Err(ArrowError::CastError(format!("{} is no {kind}", array.data_type())));
     }
-    converted(array, kind, UnknownFields::Refused)
+    converted(array, kind, UnknownFields::Ignored)
 }
 
 /// Converts an array to its column's type. The error does not name the row.

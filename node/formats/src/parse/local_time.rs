@@ -33,7 +33,7 @@ pub(crate) struct Moment {
     pub date: Date,
     pub time: Option<Time>,
     /// Microseconds east of UTC.
-    offset: Option<i64>,
+    pub offset: Option<i64>,
 }
 
 impl Moment {

@@ -1,0 +1,107 @@
+//! Files of one call that differ from each other.
+
+use std::fs::File;
+use std::sync::Arc;
+
+use anyhow::Result;
+use arrow::array::{ArrayRef, ListArray, NullArray, RecordBatch};
+use arrow::datatypes::{DataType, Field};
+use parquet::arrow::ArrowWriter;
+use raftduck_tests::content::rows;
+use serde_json::json;
+
+use super::{Lake, fails};
+
+impl Lake {
+    fn write_each(&self, folder: &str, texts: &[&str]) -> Result<()> {
+        texts.iter().enumerate().try_for_each(|(place, text)| self.write(&format!("{folder}/{place:02}.csv"), text))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn texts_have_one_notation_in_whatever_order_they_come() -> Result<()> {
+    let lake = Lake::start(&[]).await?;
+    for (folder, clear, unclear, value) in [
+        ("decimal", "k;v\nx;1.234,5\n", "k;v\nz;2.000\n", "2000.0"),
+        ("tabs", "k\tv\nx\t1.234,5\n", "k\tv\nz\t2.000\n", "2000.0"),
+        ("dates", "k,v\nx,02/13/2026\n", "k,v\nz,02/01/2026\n", "2026-02-01"),
+        ("bare", "x,1\ny,2\n", "z,3\n", "3"),
+    ] {
+        // The first, a sampled one, and one beyond the sample.
+        for place in [0, 1, 11] {
+            let mut texts = vec![clear; 11];
+            texts.insert(place, unclear);
+            lake.write_each(folder, &texts)?;
+            let sql = format!("SELECT v::VARCHAR FROM 'lake/{folder}/*.csv' AS f(k, v) WHERE k = 'z'");
+            assert_eq!(rows(&lake.admin, &sql).await?, json!([[value]]), "{folder} {place}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Result<()> {
+    let lake = Lake::start(&[]).await?;
+    let plain = "k;v\nx;1\ny;2\n";
+    for (folder, sampled, last, cause) in [
+        ("decimal", 0, "k;v\nz;2.000\n", "decimal="),
+        ("one_row", 0, "z;3\n", "header_rows="),
+        ("bare", 1, "z;3\ny;4\n", "no header"),
+        ("late_decimal", 10, "k;v\nz;1.234,0\n", "decimal = ','"),
+        ("late_header", 10, "k;v\nx;1\nk;v\ny;2\n", "skip_headers = 'true'"),
+    ] {
+        lake.write_each(folder, &[vec![plain; sampled], vec![last]].concat())?;
+        fails(&lake.admin, &format!("FROM 'lake/{folder}/*.csv'"), cause).await?;
+    }
+    lake.write_each("no_rows", &["k;v", plain])?;
+    for (from, count) in [
+        ("read_csv('lake/late_decimal', sample_size = -1)", 21),
+        ("read_csv('lake/late_header', skip_headers = 'true')", 22),
+        ("read_csv('lake/decimal', decimal_separator = ',')", 1),
+        ("read_csv('lake/decimal', all_varchar = true)", 1),
+        ("'lake/no_rows/*.csv'", 2),
+    ] {
+        assert_eq!(rows(&lake.admin, &format!("SELECT count(v) FROM {from}")).await?, json!([[count]]), "{from}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn zones_nulls_and_changed_types_are_read_as_by_duckdb() -> Result<()> {
+    let lake = Lake::start(&[]).await?;
+    lake.write("zones.csv", "zoned,plain\n2026-01-01 10:00:00+02,2026-01-01 10:00:00.5\n")?;
+    let labelled = "FROM (VALUES (1, 'NULL'), (2, NULL), (3, 'a')) v(id, x)";
+    lake.export(labelled, "labels", "FORMAT parquet, PARTITION_BY (x)")?;
+    lake.export("SELECT 1 AS id", "numbers/x=null/a.parquet", "")?;
+    lake.export("SELECT 2 AS id", "numbers/x=7/a.parquet", "")?;
+    for (name, query) in [
+        ("b", "SELECT TIMESTAMP '2026-01-01' AS t, [DATE '2026-01-01'] AS l, {a: 1} AS r"),
+        ("c", "SELECT TIMESTAMP_NS '2026-01-01 00:00:00.000000001' AS t, [DATE '2026-01-02'] AS l, {a: 3, c: 4} AS r"),
+    ] {
+        lake.export(query, &format!("grown/{name}.parquet"), "")?;
+    }
+    // Arrow's programs give no type to a column without values.
+    let lists = ListArray::new_null(Arc::new(Field::new_list_field(DataType::Null, true)), 1);
+    let untyped = RecordBatch::try_from_iter_with_nullable([
+        ("t", Arc::new(NullArray::new(1)) as ArrayRef, true),
+        ("l", Arc::new(lists), true),
+    ])?;
+    let mut writer = ArrowWriter::try_new(File::create(lake.folder.join("grown/a.parquet"))?, untyped.schema(), None)?;
+    writer.write(&untyped)?;
+    writer.close()?;
+    for sql in [
+        "FROM 'lake/zones.csv'",
+        "FROM 'lake/labels/*/*.parquet'",
+        "SELECT id FROM 'lake/labels/*/*.parquet' WHERE x IS NULL",
+        "FROM 'lake/numbers/*/*.parquet'",
+        "FROM read_parquet('lake/grown/*.parquet', union_by_name = true)",
+        "SELECT t FROM read_parquet('lake/grown/*.parquet', union_by_name = true) WHERE t > '2026-01-01' OR t IS NULL",
+        "SELECT r FROM 'lake/grown/[bc].parquet'",
+    ] {
+        lake.judge(sql).await?;
+    }
+    lake.write("zones.json", r#"{"at": {"t": "2026-01-01T10:00:00Z"}}"#)?;
+    let instant = r#"SET TimeZone = 'America/New_York'; SELECT "at".t = TIMESTAMPTZ '2026-01-01 10:00:00+00' FROM 'lake/zones.json'"#;
+    assert_eq!(rows(&lake.admin, instant).await?, json!([[true]]));
+    Ok(())
+}
