@@ -27,9 +27,18 @@ pub const SLICES: [u8; 3] = [LEDGER[0], LEDGER[1], b'f'];
 /// for good, whatever the clocks say.
 pub const UPLOAD: &[u8] = &[LEDGER[0], LEDGER[1], b'u'];
 
+/// The `rowid` of every moved row: above those of all others.
+pub const ROWID: u64 = (1 << 62) + 1;
+const FOLDER_PREFIX: &str = "raftduck-";
+
 /// The folder of a cluster's files within a location.
 pub fn folder(cluster: ClusterId) -> String {
-    format!("raftduck-{cluster}")
+    format!("{FOLDER_PREFIX}{cluster}")
+}
+
+/// Whether it is the name of some cluster's [`folder`], in any case, which a file system may ignore.
+pub fn is_folder(name: &str) -> bool {
+    name.to_ascii_lowercase().strip_prefix(FOLDER_PREFIX).is_some_and(|id| uuid::Uuid::try_parse(id).is_ok())
 }
 
 /// The prefix of the keys of a table's slices.

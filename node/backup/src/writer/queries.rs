@@ -3,7 +3,7 @@
 use arrow::array::{Int64Array, RecordBatch};
 use arrow::error::ArrowError;
 use futures::TryStreamExt;
-use raftduck_model::{PartitionId, Partitioning, Slot};
+use raftduck_model::{PartitionId, Partitioning, Slot, tier};
 
 use crate::error::Error;
 use crate::manifest::{PendingWrites, Positions, Segment};
@@ -78,11 +78,12 @@ impl Queries {
 
     /// The condition for the rows of a segment.
     pub(super) fn is_between(&self, after: &Positions, upto: &Positions, Extent { low, high, .. }: Extent) -> String {
-        format!("rowid BETWEEN {low} AND {high} AND {}", self.is_in(after, upto))
+        let condition = format!("rowid BETWEEN {low} AND {high} AND {}", self.is_in(after, upto));
+        if high == tier::ROWID { format!("{condition} AND {}", self.is_in_each(after, upto)) } else { condition }
     }
 
-    /// The same range in a form by which a scan skips files of moved rows, each of which has one partition.
-    pub(super) fn is_in_each(&self, after: &Positions, upto: &Positions) -> String {
+    /// The same as [`Self::is_in`], in a form by which a scan skips files of moved rows, each of which has one partition.
+    fn is_in_each(&self, after: &Positions, upto: &Positions) -> String {
         let ranges =
             self.0.iter().map(|id| (id, after.get(*id), upto.get(*id))).filter(|(_, after, upto)| after < upto);
         let ranges = ranges.map(|(id, after, upto)| format!(" OR _part = {id} AND _idx > {after} AND _idx <= {upto}"));

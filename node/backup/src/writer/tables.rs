@@ -211,11 +211,7 @@ impl<'a> TableCopier<'a> {
         upto: Positions,
         extent: Extent,
     ) -> Result<Segment, Error> {
-        let queries = self.queries(table);
-        let mut condition = queries.is_between(after, &upto, extent);
-        if table.tiering().is_some() {
-            condition = format!("{condition} AND {}", queries.is_in_each(after, &upto));
-        }
+        let condition = self.queries(table).is_between(after, &upto, extent);
         let files = self.uploads.write(&format!("t{}", table.id), self.snapshot.source.rows(table, condition)).await?;
         expect_rows(row_count(&files), extent.rows)?;
         self.uploads.progress.rows.fetch_add(extent.rows, Relaxed);

@@ -9,7 +9,7 @@ use raftduck_duckdb::source_scan::{Source, SourceScan};
 use raftduck_duckdb::{Fault, QueryError, ScanStats};
 use raftduck_model::bounds::{Bounds, Value};
 use raftduck_model::table::Projection;
-use raftduck_model::tier::{Slice, Slices};
+use raftduck_model::tier::{ROWID, Slice, Slices};
 use raftduck_model::{Column, ColumnType, PartitionId, SchemaVersion, Table};
 use raftduck_tier::{Files, HeldSlice, Layout};
 use raftduck_txn::Visibility;
@@ -22,7 +22,6 @@ use crate::apply::conversion;
 use crate::past::HIDDEN_COLUMNS;
 use crate::scan::Scan;
 use crate::store::shared::Shared;
-use crate::table_rows::NO_ROWID;
 
 /// The slices that a view's partitions have of its table.
 #[derive(Clone)]
@@ -95,7 +94,7 @@ impl MovedRows {
             let values = values.iter().enumerate();
             let values = values.map(|(place, value)| format!("{value} AS {}, ", physical_column(physical, place)));
             let select = format!(
-                "SELECT {}, {}{NO_ROWID} AS rowid FROM {from}",
+                "SELECT {}, {}{ROWID} AS rowid FROM {from}",
                 HIDDEN_COLUMNS.join(", "),
                 String::from_iter(values)
             );

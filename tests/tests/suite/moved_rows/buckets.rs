@@ -7,6 +7,7 @@ use raftduck_tests::metrics::Metrics;
 use raftduck_tests::moved::{Twins, config, execute, settle};
 use raftduck_tests::wait::until;
 use raftduck_wire::client::Client;
+use raftduck_wire::http::{OperationKind, OperationRequest};
 
 use super::{MOVE, refusal};
 use crate::buckets::mock::{Fault, Mock};
@@ -23,6 +24,27 @@ async fn start(mock: &Mock) -> Result<(Cluster, Client)> {
         .with_client()
 }
 
+async fn fetched(cluster: &Cluster) -> Result<f64> {
+    Metrics::of(&cluster.worker_addresses()[0]).await?.value(r#"raftduck_moved_traffic_bytes_total{what="downloaded"}"#)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn a_backup_fetches_each_file_about_once() -> Result<()> {
+    let mock = Mock::start().await?;
+    let (cluster, client) = start(&mock).await?;
+    execute(&client, "CREATE TABLE t (ts DATE, label VARCHAR) PARTITIONED BY (label)").await?;
+    // Each partition's rows become a segment of the backup.
+    execute(&client, "INSERT INTO t SELECT '2020-01-01', uuid() FROM range(80000)").await?;
+    execute(&client, &format!("ALTER TABLE t SET ({MOVE})")).await?;
+    let (stored, before) = (settle(&client, "t").await?.bytes as f64, fetched(&cluster).await?);
+    let request = OperationRequest::new(OperationKind::Backup, "cold/backups".to_owned());
+    client.run_operation("backup", &request, &|_| {}).await?;
+    let times = (fetched(&cluster).await? - before) / stored;
+    assert!((0.9..1.3).contains(&times), "{times}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_query_fetches_only_its_days() -> Result<()> {
@@ -32,14 +54,9 @@ async fn a_query_fetches_only_its_days() -> Result<()> {
     execute(&client, "ALTER TABLE moved SET (move_after = '4 days', move_to = 'cold')").await?;
     let stored = settle(&client, "moved").await?.bytes as f64;
     let fetched_by = async |sql: &str| {
-        let fetched = async || {
-            Metrics::of(&cluster.worker_addresses()[0])
-                .await?
-                .value(r#"raftduck_moved_traffic_bytes_total{what="downloaded"}"#)
-        };
-        let before = fetched().await?;
+        let before = fetched(&cluster).await?;
         twins.compare_on(sql).await?;
-        anyhow::Ok(fetched().await? - before)
+        anyhow::Ok(fetched(&cluster).await? - before)
     };
     for recent in [
         "ts > now() - INTERVAL 1 DAY",

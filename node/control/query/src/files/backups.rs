@@ -4,17 +4,15 @@
 use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
+use raftduck_model::tier;
 use raftduck_objects::{Error, Location};
 use raftduck_request::caller::Role;
 use raftduck_request::problem::{Code, Problem};
-use uuid::Uuid;
 
 use crate::{Execution, StatementError};
 
 /// A file that the folder of every finished backup has.
 pub(super) const BACKUP_SCRIPT: &str = "read.sql";
-/// The name of the folder with a cluster's moved rows is this, and a UUID.
-const MOVED_ROWS_PREFIX: &str = "raftduck-";
 
 /// Once rights are in use, only admins may.
 pub fn may_read_backups(work: Execution<'_>) -> bool {
@@ -36,16 +34,12 @@ pub async fn refuse_backups(location: &Location, folders: BTreeSet<&str>) -> Res
 }
 
 fn refuse_moved_rows(folder: &str) -> Result<(), StatementError> {
-    // A directory's names may ignore case.
-    let is_it = |name: &&str| {
-        name.to_ascii_lowercase().strip_prefix(MOVED_ROWS_PREFIX).is_some_and(|id| Uuid::try_parse(id).is_ok())
-    };
     let refusal = |name| {
         forbidden(format!(
             "{name:?} is the directory of rows that a cluster has moved there: query their table, or name other directories"
         ))
     };
-    folder.split('/').find(is_it).map_or(Ok(()), |name| Err(refusal(name)))
+    folder.split('/').find(|name| tier::is_folder(name)).map_or(Ok(()), |name| Err(refusal(name)))
 }
 
 /// Knows a backup's files by their names, since one that is under way or has failed lacks [`BACKUP_SCRIPT`].
