@@ -83,9 +83,10 @@ impl Locations {
         // The target is not quoted, since people put keys into URLs.
         let names: Vec<_> = self.entries.iter().map(|entry| entry.setting.name.as_str()).collect();
         let names = if names.is_empty() { "it has none".to_owned() } else { names.join(", ") };
-        let owner = if purpose == Purpose::Move { "this process's" } else { "the gateway's" };
+        let (which, whom) =
+            if purpose == Purpose::Move { ("the", " to all workers and gateways") } else { ("the gateway's", "") };
         Err(Error::Denied(format!(
-            "the path is in none of {owner} locations ({names}): an admin adds one with --location NAME=URL"
+            "the path is in none of {which} locations ({names}): an admin adds one{whom} with --location NAME=URL"
         )))
     }
 }

@@ -20,7 +20,8 @@ pub struct Location {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 1024), regex(pattern = "^(s3|gs|az)://[^?@]+$"))]
     pub url: Option<String>,
-    /// Instead of a bucket, a PersistentVolumeClaim that all gateways can mount at once (ReadWriteMany).
+    /// Instead of a bucket, a PersistentVolumeClaim that all gateways, and with movedRows all workers, can mount at once
+    /// (ReadWriteMany).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim_name: Option<String>,
     /// What it may be used for: backups and restores (Backup), COPY FROM and restores (Read), or everything (Write).
@@ -40,7 +41,7 @@ pub struct Location {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<String>,
     /// A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, GOOGLE_SERVICE_ACCOUNT_KEY, or
-    /// AZURE_STORAGE_ACCOUNT_KEY. Gateways read it again when it changes.
+    /// AZURE_STORAGE_ACCOUNT_KEY. It is read again when it changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_name: Option<String>,
     /// Instead of a Secret: workload identity or the node's role (Machine), or no credentials (Anonymous).
@@ -63,7 +64,7 @@ pub enum LocationAccess {
     Write,
 }
 
-/// Who the gateways are to a bucket, without a Secret.
+/// Who the pods are to a bucket, without a Secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum LocationIdentity {
     /// Workload identity, or the node's role.

@@ -17,17 +17,17 @@ const RESTORED: &str = "e2e-restore";
 const TOTALS: &str = "SELECT totals FROM summary";
 
 /// A cluster with the location `safe`, whose pods run as a user that the image does not know, as on OpenShift.
-pub(crate) async fn create(namespace: &str, mut spec: Value, volume: Option<&str>) -> Result<Database> {
+pub(crate) async fn create(namespace: &str, spec: Value, volume: Option<&str>) -> Result<Database> {
     let pod = json!({"labels": {"team": "data"}, "securityContext": {
         "runAsNonRoot": true, "runAsUser": 23456, "fsGroup": 23456, "seccompProfile": {"type": "RuntimeDefault"},
     }});
-    let common = json!({
+    let mut common = json!({
         "locations": [{"name": "safe", "claimName": CLAIM}],
         "workers": {"pod": pod},
         "control": {"replicas": 1, "autoscaled": true, "pod": pod},
     });
-    json_patch::merge(&mut spec, &common);
-    let database = Database::create(namespace, spec).await?;
+    json_patch::merge(&mut common, &spec);
+    let database = Database::create(namespace, common).await?;
     let claim = json!({"metadata": {"name": CLAIM}, "spec": {
         "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}, "volumeName": volume,
     }});

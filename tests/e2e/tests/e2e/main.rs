@@ -5,5 +5,6 @@ mod backups;
 mod faults;
 mod kills;
 mod lifecycle;
+mod moved_rows;
 mod soak;
 mod upgrades;
