@@ -35,6 +35,7 @@ pub mod results;
 mod rollups;
 pub mod rowfuzz;
 pub mod scale;
+pub mod small_volume;
 pub mod statements;
 pub mod transactions;
 pub mod transfers;

@@ -78,7 +78,7 @@ impl Table {
     }
 
     /// A write to a table with keys would have to wait for the bucket.
-    pub(crate) fn check_tiering(&self) -> Result<(), String> {
+    pub fn check_tiering(&self) -> Result<(), String> {
         if self.options.contains_key(MOVE_AFTER) && (!self.primary_key.is_empty() || self.has_unique_constraints()) {
             return Err(format!("table {:?} cannot have both move_after and a primary or unique key", self.name));
         }

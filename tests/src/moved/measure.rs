@@ -1,7 +1,6 @@
 //! Measures a table that is five times as large as its worker's volume, and moved rows beside local ones.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -13,6 +12,7 @@ use super::{Moved, execute, settle};
 use crate::cluster::{Cluster, ClusterConfig, Role};
 use crate::metrics::Metrics;
 use crate::minio::Minio;
+use crate::small_volume::SmallVolume;
 
 const MOVE: &str = "move_after = '2 days', move_to = 'cold'";
 /// After a change of the options, the last rows do not wait for a fuller file.
@@ -22,25 +22,6 @@ const BATCH_ROWS: u64 = 200_000;
 const ROW_BYTES: u64 = 256;
 const EVENTS: u64 = 20_000_000;
 const RUNS: usize = 21;
-
-/// A file system in memory, with a size of its own.
-struct Volume(PathBuf);
-
-impl Volume {
-    fn mount(path: PathBuf, bytes: u64) -> Result<Self> {
-        std::fs::create_dir_all(&path)?;
-        let mounted =
-            Command::new("mount").args(["-t", "tmpfs", "-o", &format!("size={bytes}"), "tmpfs"]).arg(&path).status()?;
-        ensure!(mounted.success(), "mounting a volume needs root");
-        Ok(Self(path))
-    }
-}
-
-impl Drop for Volume {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
-    }
-}
 
 /// Prints its figures. Fails if a result is wrong.
 pub async fn measure(minio: &Path, volume_bytes: u64) -> Result<()> {
@@ -59,13 +40,12 @@ async fn query(client: &Client, sql: &str) -> Result<Value> {
 }
 
 async fn exceed_volume(config: ClusterConfig, bytes: u64) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let start = async |name: &str| {
-        let volume = Volume::mount(folder.path().join(name), bytes)?;
-        let cluster = Cluster::start_with_data(config, |_| Some(volume.0.join("store"))).await?;
+    let start = async || {
+        let volume = SmallVolume::mount(bytes)?;
+        let cluster = Cluster::start_with_data(config, |_| Some(volume.path().join("store"))).await?;
         anyhow::Ok((cluster.with_client()?, volume))
     };
-    let ((mut cluster, client), volume) = start("source").await?;
+    let ((mut cluster, client), volume) = start().await?;
     client.ddl(&format!("CREATE TABLE large (n BIGINT, ts TIMESTAMPTZ, payload BLOB) WITH ({MOVE})")).await?;
     let (batches, began) = ((5 * bytes).div_ceil(BATCH_ROWS * ROW_BYTES).next_multiple_of(5), Instant::now());
     for batch in 0..batches {
@@ -94,7 +74,7 @@ async fn exceed_volume(config: ClusterConfig, bytes: u64) -> Result<()> {
     client.run_operation("backup", &request(OperationKind::Backup), &|_| {}).await?;
     report(&mut cluster, "backed up", began)?;
     drop((cluster, volume));
-    let (((mut cluster, client), _volume), began) = (start("target").await?, Instant::now());
+    let (((mut cluster, client), _volume), began) = (start().await?, Instant::now());
     client.run_operation("restore", &request(OperationKind::Restore), &|_| {}).await?;
     report(&mut cluster, "restored", began)?;
     ensure!(query(&client, digest).await? == expected, "other rows were restored");

@@ -3,15 +3,17 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
 use raftduck_tests::load::Load;
+use raftduck_tests::small_volume::SmallVolume;
 use raftduck_tests::{check, wait};
 use raftduck_wire::client::KeyIs;
 use raftduck_wire::http::SqlRequest;
+
+const VOLUME_BYTES: u64 = 512 << 20;
 
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
@@ -42,35 +44,10 @@ async fn what_was_acknowledged_survives_kill_9_of_everything_at_any_moment() -> 
     Ok(())
 }
 
-/// A small file system, which is unmounted when dropped.
-struct SmallVolume(tempfile::TempDir);
-
-impl SmallVolume {
-    /// Mounts a file system of half a gibibyte.
-    fn mount() -> Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let mut mount = Command::new("mount");
-        let mounted = mount.args(["-t", "tmpfs", "-o", "size=512m", "tmpfs"]).arg(folder.path()).output()?;
-        ensure!(mounted.status.success(), "{}", String::from_utf8_lossy(&mounted.stderr));
-        Ok(Self(folder))
-    }
-
-    fn path(&self) -> &Path {
-        self.0.path()
-    }
-}
-
-impl Drop for SmallVolume {
-    fn drop(&mut self) {
-        // A lazy unmount, since a process that was just killed may still have open files.
-        let _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "mounts: cargo xtask privileged"]
 async fn privileged_a_store_whose_disk_is_full_loses_nothing_and_comes_back() -> Result<()> {
-    let small = SmallVolume::mount()?;
+    let small = SmallVolume::mount(VOLUME_BYTES)?;
     let data = small.path().join("data");
     // Declared after `small`, so that the processes end before their file system is unmounted.
     let mut cluster =
@@ -94,7 +71,7 @@ async fn privileged_a_store_whose_disk_is_full_loses_nothing_and_comes_back() ->
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "mounts: cargo xtask privileged"]
 async fn privileged_a_split_waits_for_room_and_names_the_worker() -> Result<()> {
-    let small = SmallVolume::mount()?;
+    let small = SmallVolume::mount(VOLUME_BYTES)?;
     let (data, filler) = (small.path().join("data"), small.path().join("filler"));
     let config = ClusterConfig { partitions: 2, ..ClusterConfig::default() };
     let cluster = Cluster::start_with_data(config, |number| (number == 0).then(|| data.clone())).await?;
@@ -126,7 +103,8 @@ async fn privileged_a_split_waits_for_room_and_names_the_worker() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "mounts: cargo xtask privileged"]
 async fn privileged_rows_are_refused_while_all_volumes_are_nearly_full_and_taken_once_one_has_room() -> Result<()> {
-    let volumes = [SmallVolume::mount()?, SmallVolume::mount()?, SmallVolume::mount()?];
+    let volumes =
+        [SmallVolume::mount(VOLUME_BYTES)?, SmallVolume::mount(VOLUME_BYTES)?, SmallVolume::mount(VOLUME_BYTES)?];
     let cluster =
         Cluster::start_with_data(ClusterConfig::default(), |number| Some(volumes.get(number)?.path().join("data")))
             .await?;
@@ -175,7 +153,7 @@ async fn privileged_rows_are_refused_while_all_volumes_are_nearly_full_and_taken
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "mounts: cargo xtask privileged"]
 async fn privileged_dropped_tables_are_given_up_when_a_volume_runs_short() -> Result<()> {
-    let small = SmallVolume::mount()?;
+    let small = SmallVolume::mount(VOLUME_BYTES)?;
     let cluster =
         Cluster::start_with_data(ClusterConfig::default(), |number| (number == 0).then(|| small.path().join("data")))
             .await?;

@@ -56,12 +56,14 @@ pub fn collect_dead_files(control: &Control) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let interval = (control.limits.keep_dead_files / ROUNDS).clamp(MIN_INTERVAL, MAX_INTERVAL);
         let (mut known, mut next) = (BTreeSet::new(), Instant::now());
+        let (mut used, mut version) = (BTreeSet::new(), None);
         loop {
-            let view = control.view();
-            // A location is recorded at once, since its table may be gone by the next round.
-            let used = view.meta.tables.values().filter_map(|table| Some(table.tiering()?.location.to_owned()));
-            let before = known.len();
-            known.extend(used);
+            let (view, before) = (control.view(), known.len());
+            if version.replace(view.meta.catalog_version) != Some(view.meta.catalog_version) {
+                used = view.meta.tables.values().filter_map(|it| Some(it.tiering()?.location.to_owned())).collect();
+                // A location is recorded at once, since its table may be gone by the next round.
+                known.extend(used.iter().cloned());
+            }
             if (known.len() > before || next <= Instant::now())
                 && view.meta.has(Feature::Tiering)
                 && view.reaches_all_leaders()
@@ -71,9 +73,7 @@ pub fn collect_dead_files(control: &Control) -> BoxFuture<'_, ()> {
                     outcome.inspect_err(|error| tracing::warn!(%error, "dead files of moved rows are left for later"));
                 control.metrics.dead_files_failing.set(if outcome.is_err() { 1.0 } else { 0.0 });
                 let is_done = outcome.unwrap_or(false);
-                known.retain(|name| {
-                    !is_done || view.meta.tables.values().any(|it| it.tiering().is_some_and(|it| it.location == name))
-                });
+                known.retain(|name| !is_done || used.contains(name));
                 let pause = if is_done { interval } else { interval.min(RETRY_INTERVAL) };
                 next = Instant::now() + pause.mul_f64(rand::random_range(0.5..1.0));
             }

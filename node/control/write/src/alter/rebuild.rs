@@ -56,12 +56,7 @@ impl<'a> Rebuild<'a> {
     pub(super) async fn run(self, work: Execution<'_>) -> Result<(), StatementError> {
         let Self { old, new, converted, sequences } = self;
         // The staged table's error would have its name.
-        if new.tiering().is_some() && !new.primary_key.is_empty() {
-            return Err(StatementError::Request(format!(
-                "table {:?} cannot have both move_after and a primary or unique key",
-                old.name
-            )));
-        }
+        new.check_tiering().map_err(StatementError::Request)?;
         let mut table = ddl::create_table(work, sequences, Table { name: temporary_name(&old.name), ..new }).await?;
         let staged = table.qualified_name();
         // The rows have met these rules when they were written.
