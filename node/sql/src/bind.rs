@@ -14,6 +14,7 @@ mod time_bounds;
 
 pub use hours::truncates_to_hours;
 pub use names::{name, unnamed_expressions};
+pub(crate) use time_bounds::has_lower_bound;
 
 /// Replaces the statement's parameters with `params`, and `now()` and similar functions with `clock`.
 pub fn bind(tree: &mut Tree, facts: &StatementInfo, clock: Clock, params: &Params) -> Result<(), BindError> {

@@ -62,6 +62,8 @@ pub struct StatementInfo {
     /// Why no store may run the statement, whatever its parameters are. None if a store may. See
     /// [`StatementInfo::needs_process`].
     pub process: Option<String>,
+    /// Whether [`crate::restrict_to_recent`] may apply to it, once [`crate::is_newest_first`] has looked.
+    pub is_newest_first: bool,
     /// Whether one of its tables moves old rows to files.
     pub(crate) has_moving_table: bool,
     /// Whether the statement reads JSON with a path that a parameter gives.

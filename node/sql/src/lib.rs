@@ -27,6 +27,7 @@ mod heap;
 pub mod infer;
 mod limits;
 pub mod materialized;
+mod newest_first;
 mod node;
 mod params;
 mod pivot;
@@ -52,6 +53,7 @@ pub use file_tables::is_file_table;
 pub use head::{Change, Explain, HeadError, Insert, ParsedStatement, classify};
 pub use heap::HeapBytes;
 pub use limits::keep_limits;
+pub use newest_first::{is_newest_first, restrict_to_recent};
 pub use params::{BindError, Param, Params};
 pub use pivot::{MissingPivotValues, unlisted};
 pub use plan::{

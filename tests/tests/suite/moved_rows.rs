@@ -2,6 +2,7 @@
 
 mod buckets;
 mod fixture;
+mod newest;
 
 use std::fs;
 use std::path::Path;

@@ -18,8 +18,8 @@ use raftduck_sql::materialized::{Coverage, table_with_row_ids};
 use raftduck_sql::token::{shape, without_comments};
 use raftduck_sql::{
     Authority, BuiltInNames, Clock, Columns, Dialect, Environment, FileCall, HeapBytes, PromqlCall, Resolution,
-    StatementInfo, Tree, aggregates, bind, check, has_early_subqueries, keep_limits, keys, name, resolve, resolve_body,
-    storage_path, truncates_to_hours, unnamed_expressions, without_states,
+    StatementInfo, Tree, aggregates, bind, check, has_early_subqueries, is_newest_first, keep_limits, keys, name,
+    resolve, resolve_body, storage_path, truncates_to_hours, unnamed_expressions, without_states,
 };
 
 use self::files::FileColumns;
@@ -435,6 +435,7 @@ fn parse(
     }
     promql::check_calls(scratch, &mut resolution, &mut facts, catalog)?;
     facts.has_zoned_hours = is_zoned && truncates_to_hours(&tree);
+    facts.is_newest_first = is_newest_first(&tree, &facts);
     facts.has_suspect_aggregates = !aggregates::suspects(&tree, &facts).is_empty();
     if let Some(select) = unnamed_expressions(&tree, &facts) {
         name(&mut tree, &facts, &scratch.unparse(&select.to_json())?);

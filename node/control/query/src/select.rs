@@ -33,6 +33,7 @@ mod files;
 pub(crate) mod history;
 mod operators;
 mod pushdown;
+mod recent;
 mod replaced;
 mod spread;
 
@@ -114,6 +115,12 @@ impl<'a> Execution<'a> {
         if system_tables::are_read(&query.facts) {
             let what = if query.files.is_empty() { "the cluster's own tables" } else { "files" };
             query.facts.process.get_or_insert_with(|| format!("it reads {what}"));
+        }
+        if query.facts.is_newest_first
+            && explain.is_none()
+            && let Some(answer) = Box::pin(work.answer_from_recent_rows(&view, &query, may_spread)).await?
+        {
+            return Ok(answer);
         }
         let meter = &asked.call.meter;
         meter.enter(Stage::Plan);

@@ -217,6 +217,7 @@ keywords! {
         In = "COMPARE_IN",
         Not = "OPERATOR_NOT",
         Coalesce = "OPERATOR_COALESCE",
+        IsNull = "OPERATOR_IS_NULL",
         IsNotNull = "OPERATOR_IS_NOT_NULL",
         /// NULL if its child fails.
         Try = "OPERATOR_TRY",

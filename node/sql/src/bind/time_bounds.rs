@@ -57,6 +57,12 @@ fn invents_columns(tree: &Tree) -> bool {
             .any(|it| matches!(it.kind, TableKind::Function(_) | TableKind::Pivot(_) | TableKind::Show(_)))
 }
 
+/// Whether some part of a condition limits a column of this name from below.
+pub(crate) fn has_lower_bound(condition: &Expr, column: &str) -> bool {
+    let mut lower = condition.exprs().flat_map(ends).filter(|(_, end, _)| matches!(end, End::Lower));
+    lower.any(|(value, ..)| value.has(|it| it.column_name().eq_ignore_ascii_case(column)))
+}
+
 /// Each value that a condition limits, with the end of its range.
 fn ends(condition: &Expr) -> Vec<(&Expr, End, &Expr)> {
     let ordered = |low, high| vec![(high, End::Lower, low), (low, End::Upper, high)];

@@ -70,6 +70,13 @@ async fn a_query_fetches_only_its_days() -> Result<()> {
             assert_eq!(fetched_by(&sql).await?, 0.0, "{sql}");
         }
     }
+    for newest in [
+        "FROM $t ORDER BY ts DESC, n LIMIT 10",
+        "SELECT n, ts AS moment FROM $t WHERE v < 9 ORDER BY 2 DESC NULLS FIRST, n LIMIT 5 OFFSET 3",
+        "SELECT e.* FROM $t e WHERE e.ts < current_date - 1 ORDER BY e.ts DESC, e.n LIMIT 100",
+    ] {
+        assert_eq!(fetched_by(newest).await?, 0.0, "{newest}");
+    }
     twins.change("ALTER TABLE $t ALTER ts TYPE TIMESTAMP").await?;
     // Until then, the files have no bounds of the new type.
     until("the files are written again", TIMEOUT, async || {
