@@ -1,7 +1,7 @@
 //! What a sample has shown of how the CSV or JSON files of one call are written. Each file is detected by itself, but a
-//! value must not mean one thing in one of them and another in the next.
+//! text must not mean one thing in one of them and another in the next.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use raftduck_formats::{Detected, IngestError, ReadOptions};
 use serde::{Deserialize, Serialize};
@@ -10,17 +10,22 @@ use crate::options::Options;
 use crate::set::Failure;
 
 /// The options for which one file settles all.
-const NOTATIONS: [&str; 2] = ["decimal", "date_format"];
+const NOTATIONS: [&str; 6] = ["decimal", "date_format", "escape", "null", "quote", "trim"];
 const HEADER_ROWS: &str = "header_rows";
 /// The options that leave lines out. Only a sampled file's notes can tell of that.
 const SKIPS: [&str; 5] = ["skip", "skip_footer", "skip_headers", "skip_empty", "comment"];
 
+/// An option's name and value.
+type Setting = (String, String);
+
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Dialect {
-    settled: BTreeMap<String, String>,
+    settled: Vec<Setting>,
     /// Those of [`SKIPS`] that a sampled file has.
-    skips: BTreeSet<String>,
-    /// Whether one of them has a header, and rows below it.
+    skips: BTreeSet<Setting>,
+    /// That of the file which has shown a decimal comma. Another one suggests another locale.
+    separator: Option<String>,
+    /// Whether a sampled file has a header, and rows below it.
     has_header: bool,
 }
 
@@ -39,28 +44,42 @@ impl Dialect {
 
     /// Takes a sampled file that was detected with these options. Returns whether it has settled more.
     pub(crate) fn learn(&mut self, options: &ReadOptions, file: &Detected) -> Result<bool, Failure> {
-        let before = self.settled.len();
-        for (name, value) in added(options, file) {
-            match name {
+        let (before, added) = (self.settled.len(), added(options, file));
+        // With a word for NULL, detection looks for no others.
+        let has_null = added.iter().any(|(name, _)| name == "null");
+        for (name, value) in added {
+            if name == "decimal" && value != "." {
+                self.separator = separator(file);
+            }
+            match name.as_str() {
                 "header" if self.has_header => {
                     return Err("it has no header, unlike a file before it: set header = true or false".into());
                 }
-                "header" => _ = self.settled.insert(HEADER_ROWS.to_owned(), "0".to_owned()),
-                _ if NOTATIONS.contains(&name) => _ = self.settled.insert(name.to_owned(), value),
-                _ if SKIPS.contains(&name) => _ = self.skips.insert(name.to_owned()),
+                "header" => self.settled.push((HEADER_ROWS.to_owned(), "0".to_owned())),
+                it if NOTATIONS.contains(&it) || it == "missing" && has_null => self.settled.push((name, value)),
+                it if SKIPS.contains(&it) => _ = self.skips.insert((name, value)),
                 _ => {}
             }
         }
-        self.has_header |= file.header_lines > 0 && file.rows != Some(0) && !self.settled.contains_key(HEADER_ROWS);
+        let is_bare = self.settled.iter().any(|(name, _)| name == HEADER_ROWS);
+        self.has_header |= file.header_lines > 0 && file.rows != Some(0) && !is_bare;
         Ok(self.settled.len() > before)
     }
 
     /// Fails if a file that was detected with these options would be read in a way of which nobody is told.
     pub(crate) fn check(&self, options: &ReadOptions, file: &Detected) -> Result<(), Failure> {
-        let is_news = |name: &str| NOTATIONS.contains(&name) || SKIPS.contains(&name) && !self.skips.contains(name);
-        match added(options, file).find(|(name, _)| is_news(name)) {
+        if self.separator.is_some() && separator(file) != self.separator && file.rows != Some(0) {
+            return Err(
+                "it has another separator than a file with decimal commas: set decimal, or read them apart".into()
+            );
+        }
+        let is_news = |setting @ (name, _): &Setting| {
+            NOTATIONS.contains(&name.as_str()) || SKIPS.contains(&name.as_str()) && !self.skips.contains(setting)
+        };
+        match added(options, file).into_iter().find(is_news) {
             Some((name, value)) => Err(format!(
-                "it seems to need {name} = '{value}', which the sample does not show: set that option, or sample_size = -1"
+                "it seems to need {name} = '{}', which the sample does not show: set that option, or sample_size = -1",
+                value.replace('\'', "''")
             )
             .into()),
             None => Ok(()),
@@ -69,8 +88,13 @@ impl Dialect {
 }
 
 /// The options that detection has added. The names of columns count only if it was open whether there is a header.
-fn added(options: &ReadOptions, file: &Detected) -> impl Iterator<Item = (&'static str, String)> {
+fn added(options: &ReadOptions, file: &Detected) -> Vec<Setting> {
     let mut given = Vec::from_iter(options.pairs().into_iter().map(|(name, _)| name));
     given.extend(given.contains(&HEADER_ROWS).then_some("header"));
-    file.options.pairs().into_iter().filter(move |(name, _)| !given.contains(name))
+    let added = file.options.pairs().into_iter().filter(|(name, _)| !given.contains(name));
+    added.map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+fn separator(file: &Detected) -> Option<String> {
+    file.options.pairs().into_iter().find_map(|(name, value)| (name == "separator").then_some(value))
 }

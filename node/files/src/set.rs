@@ -53,9 +53,12 @@ impl FileSet {
 
     /// Does something with a file. An error gets the file's name, and so does the panic of a decoder.
     pub(crate) fn with_file<T>(&self, file: usize, work: impl FnOnce() -> Result<T, Failure>) -> Result<T, String> {
-        let name = self.files.get(file).map_or("", |file| &file.name);
         let done = catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err("it is damaged".into()));
-        done.map_err(|Failure(why)| self.disclosed(format!("{name}: {why}")))
+        done.map_err(|failure| self.error(file, failure))
+    }
+
+    pub(crate) fn error(&self, file: usize, Failure(why): Failure) -> String {
+        self.disclosed(format!("{}: {why}", self.files.get(file).map_or("", |file| &file.name)))
     }
 
     pub(crate) fn disclosed(&self, error: String) -> String {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use raftduck_duckdb::RemoteFiles;
 use raftduck_duckdb::source_scan::{Batches, Scan};
 use raftduck_formats::{
-    DataFile, Detected, IngestError, MESSAGE_BYTES, MemoryReserver, NewTable, Request, detect, read_within,
+    DataFile, Detected, IngestError, MESSAGE_BYTES, MemoryReserver, NewTable, ReadOptions, Request, detect, read_within,
 };
 use raftduck_model::{Column, ColumnType, Table};
 
@@ -23,6 +23,7 @@ use crate::set::{Failure, FileSet, Schema};
 
 /// Small files are sampled until there are so many, or until they have the bytes of one sample.
 const SAMPLE_FILES: usize = 10;
+const SAMPLE_ADVICE: &str = "; the columns are those of a sample: set sample_size = -1, or types";
 const MAX_NOTES: usize = 20;
 /// What a row is assumed to take, for the estimate of their number.
 const ROW_BYTES: u64 = 100;
@@ -85,10 +86,10 @@ impl Survey {
             for text in &texts.files {
                 self.sizes.push(size);
                 let dialect = self.dialect.options(options)?;
-                let request = Request { is_partial: texts.is_partial, ..Request::new(&dialect, given.as_ref()) };
+                let request = Request { is_partial: texts.is_partial, ..request(&dialect, given.as_ref()) };
                 let mut found = match detect(text, request) {
                     Err(doubt) if Dialect::may_settle(&doubt) => {
-                        self.doubt = self.doubt.take().or(set.with_file::<()>(file, || Err(doubt.into())).err());
+                        self.doubt.get_or_insert_with(|| set.error(file, doubt.into()));
                         continue;
                     }
                     found => of_format(found?, text, options)?,
@@ -96,13 +97,25 @@ impl Survey {
                 if self.dialect.learn(&dialect, &found)? {
                     settling = Some(found.notes.clone());
                 }
+                let known = self.table.column_count();
                 self.table.add(&mut found)?;
+                let may_differ = options.union_by_name || options.format == Format::Json || known == 0;
+                if !may_differ && self.table.column_count() > known {
+                    let advice =
+                        "it has a column that the first file lacks: set union_by_name = true, or header = false";
+                    self.doubt.get_or_insert_with(|| set.error(file, advice.into()));
+                }
                 found.notes.retain(|note| self.notes.len() < MAX_NOTES && !self.notes.contains(note));
                 self.notes.append(&mut found.notes);
             }
             Ok(settling)
         })
     }
+}
+
+/// As in DuckDB, a JSON object is a row, even if it is the only one and has a list of others.
+fn request<'a>(options: &'a ReadOptions, table: Option<&'a Table>) -> Request<'a> {
+    Request { may_unwrap: false, ..Request::new(options, table) }
 }
 
 fn table_of(columns: &[Column]) -> Table {
@@ -161,9 +174,13 @@ fn read(selection: &Selection, file: usize, rows: &SyncSender<Result<RecordBatch
     let (remote, size, spilled) = (&files.remote, set.size(file), &files.spilled);
     let texts = Download { remote, file, size, dialect: &dialect, spilled }.whole()?;
     for text in &texts.files {
-        let found = of_format(detect(text, Request::new(&dialect, Some(&table)))?, text, &set.options)?;
-        if !set.options.surveys_all {
-            set.schema.dialect.check(&dialect, &found)?;
+        let found = of_format(detect(text, request(&dialect, Some(&table)))?, text, &set.options)?;
+        set.schema.dialect.check(&dialect, &found)?;
+        let is_inferred = |name: &str| {
+            set.options.columns.is_empty() && !dialect.given_types().any(|(given, _)| given.eq_ignore_ascii_case(name))
+        };
+        if let Some((name, how)) = found.narrowed.iter().find(|(name, _)| is_inferred(name)) {
+            return Err(format!("column {name:?}: {how}{SAMPLE_ADVICE}").into());
         }
         let mut chunks = found.chunks(text.input.reader()?);
         while let Some(records) = chunks.next_chunk()? {
@@ -187,7 +204,7 @@ fn explained(error: &IngestError, options: &Options, place: &dyn Fn(u64) -> Stri
         _ => return error.to_string(),
     };
     let is_inferred = is_of_sample && options.columns.is_empty() && !options.surveys_all;
-    let advice = if is_inferred { "; the columns are those of a sample: set sample_size = -1, or types" } else { "" };
+    let advice = if is_inferred { SAMPLE_ADVICE } else { "" };
     let place = if row == 0 { "its header".to_owned() } else { place(row) };
-    error.to_string().replacen(&format!("row {row}"), &place, 1) + advice
+    error.to_string().replacen(&format!("row {row}"), &place, 1).replacen("table \"sample\"", "the sample", 1) + advice
 }

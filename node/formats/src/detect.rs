@@ -48,12 +48,14 @@ pub struct Request<'a> {
     pub path: &'a str,
     /// Whether the file is only the beginning of a text, cut anywhere.
     pub is_partial: bool,
+    /// Whether the only object of a JSON file may be an envelope around its rows.
+    pub may_unwrap: bool,
     pub threads: usize,
 }
 
 impl<'a> Request<'a> {
     pub fn new(options: &'a ReadOptions, table: Option<&'a Table>) -> Self {
-        Self { options, table, format: None, path: "", is_partial: false, threads: 1 }
+        Self { options, table, format: None, path: "", is_partial: false, may_unwrap: true, threads: 1 }
     }
 
     /// Whether a program has stated the format. What is valid in it then keeps its standard meaning: every row that
@@ -87,6 +89,8 @@ pub struct Detected {
     pub header_lines: u64,
     /// The first row that does not follow the format.
     pub malformed: Option<Malformed>,
+    /// The table's columns whose types would change one of the values, and how.
+    pub narrowed: Vec<(String, String)>,
     pub(crate) text: Option<TextFormat>,
     pub(crate) is_partial: bool,
     pub(crate) columns: Vec<(String, Guess)>,
@@ -110,6 +114,7 @@ impl Detected {
             rows: None,
             header_lines: 0,
             malformed: None,
+            narrowed: Vec::new(),
             text: None,
             is_partial: false,
             columns,
@@ -330,6 +335,7 @@ fn conclude(mut survey: Survey<'_>, request: Request<'_>, found: &mut Detected) 
             found.options.exclude.push(column.name);
         } else if !column.is_excluded {
             found.notes.extend(values::remarks(&column, &found.options));
+            found.narrowed.extend(values::narrowing(&column).map(|how| (column.name.clone(), how)));
             let guess = column.final_guess();
             found.columns.push((column.name, guess));
         }

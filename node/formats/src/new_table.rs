@@ -25,6 +25,10 @@ impl NewTable {
         Self { keeps_zones: true, ..Self::default() }
     }
 
+    pub fn column_count(&self) -> usize {
+        self.columns.len()
+    }
+
     /// Takes the columns of a file.
     ///
     /// # Errors

@@ -195,7 +195,7 @@ impl ReadOptions {
         if self.ignores_unknown() { UnknownFields::Ignored } else { UnknownFields::Refused }
     }
 
-    pub(crate) fn given_types(&self) -> impl Iterator<Item = &(String, raftduck_model::ColumnType)> {
+    pub fn given_types(&self) -> impl Iterator<Item = &(String, raftduck_model::ColumnType)> {
         self.types.iter().flat_map(|types| &types.0)
     }
 

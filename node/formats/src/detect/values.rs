@@ -202,6 +202,20 @@ fn missing(all: &[Column<'_>], typed: &[&Column<'_>], is_literal: bool, found: &
     }
 }
 
+/// What a value loses in its column's type, which a new column would keep.
+pub(super) fn narrowing(column: &Column<'_>) -> Option<String> {
+    match column.target? {
+        ColumnType::Timestamp if column.guess.kind == InferredType::Timestamp { is_zoned: true } => {
+            Some("a time would lose its offset".to_owned())
+        }
+        kind if is_numeric(kind) => {
+            let text = column.example(Sign::Code).or(column.example(Sign::Currency))?;
+            Some(format!("{text:?} would become a plain number"))
+        }
+        _ => None,
+    }
+}
+
 /// What may surprise people about a column.
 pub(super) fn remarks(column: &Column<'_>, options: &ReadOptions) -> Option<String> {
     let name = &column.name;

@@ -26,13 +26,17 @@ async fn texts_have_one_notation_in_whatever_order_they_come() -> Result<()> {
         ("tabs", "k\tv\nx\t1.234,5\n", "k\tv\nz\t2.000\n", "2000.0"),
         ("dates", "k,v\nx,02/13/2026\n", "k,v\nz,02/01/2026\n", "2026-02-01"),
         ("bare", "x,1\ny,2\n", "z,3\n", "3"),
+        ("nulls", "k,v,n\nx,a,1\nx,a,NULL\n", "k,v,n\nz,NULL,2\n", "none"),
+        ("padded", "k, v\nx, a\n", "k,v\nz, a\n", "a"),
+        ("escaped", "k,v\nx,\"a \\\"b\\\" c\"\n", "k,v\nz,\"C:\\\\x\"\n", "C:\\x"),
     ] {
         // The first, a sampled one, and one beyond the sample.
         for place in [0, 1, 11] {
             let mut texts = vec![clear; 11];
             texts.insert(place, unclear);
             lake.write_each(folder, &texts)?;
-            let sql = format!("SELECT v::VARCHAR FROM 'lake/{folder}/*.csv' AS f(k, v) WHERE k = 'z'");
+            let sql =
+                format!("SELECT coalesce(v::VARCHAR, 'none') FROM 'lake/{folder}/*.csv' AS f(k, v) WHERE k = 'z'");
             assert_eq!(rows(&lake.admin, &sql).await?, json!([[value]]), "{folder} {place}");
         }
     }
@@ -47,18 +51,31 @@ async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Resu
         ("decimal", 0, "k;v\nz;2.000\n", "decimal="),
         ("one_row", 0, "z;3\n", "header_rows="),
         ("bare", 1, "z;3\ny;4\n", "no header"),
+        ("other_names", 1, "x;a\ny;b\n", "union_by_name"),
+        ("late_code", 10, "k;v\nz;007\n", "would become a plain number"),
+        ("late_null", 10, "k;v\nNULL;NULL\n", "null = 'NULL'"),
+        ("late_title", 10, "Report\n\nk;v\nz;1\n", "skip = '2'"),
         ("late_decimal", 10, "k;v\nz;1.234,0\n", "decimal = ','"),
         ("late_header", 10, "k;v\nx;1\nk;v\ny;2\n", "skip_headers = 'true'"),
     ] {
         lake.write_each(folder, &[vec![plain; sampled], vec![last]].concat())?;
         fails(&lake.admin, &format!("FROM 'lake/{folder}/*.csv'"), cause).await?;
     }
+    lake.write_each("locales", &["k;v\nx;1,5\n", "k,v\ny,1.234\n"])?;
+    fails(&lake.admin, "FROM 'lake/locales/*.csv'", "another separator").await?;
+    lake.write_each(
+        "zones",
+        &[vec!["k,v\nx,2026-01-01 10:00:00\n"; 10], vec!["k,v\nx,2026-01-01 10:00:00+02\n"]].concat(),
+    )?;
+    fails(&lake.admin, "FROM 'lake/zones/*.csv'", "lose its offset").await?;
     lake.write_each("no_rows", &["k;v", plain])?;
     for (from, count) in [
         ("read_csv('lake/late_decimal', sample_size = -1)", 21),
         ("read_csv('lake/late_header', skip_headers = 'true')", 22),
         ("read_csv('lake/decimal', decimal_separator = ',')", 1),
         ("read_csv('lake/decimal', all_varchar = true)", 1),
+        ("read_csv('lake/late_code', types = {v: 'INTEGER'})", 21),
+        ("read_csv('lake/zones', sample_size = -1)", 11),
         ("'lake/no_rows/*.csv'", 2),
     ] {
         assert_eq!(rows(&lake.admin, &format!("SELECT count(v) FROM {from}")).await?, json!([[count]]), "{from}");
@@ -70,6 +87,8 @@ async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Resu
 async fn zones_nulls_and_changed_types_are_read_as_by_duckdb() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     lake.write("zones.csv", "zoned,plain\n2026-01-01 10:00:00+02,2026-01-01 10:00:00.5\n")?;
+    lake.write("pages/a.json", r#"{"data": [{"a": 1}, {"a": 2}]}"#)?;
+    lake.write("pages/b.json", r#"{"data": []}"#)?;
     let labelled = "FROM (VALUES (1, 'NULL'), (2, NULL), (3, 'a')) v(id, x)";
     lake.export(labelled, "labels", "FORMAT parquet, PARTITION_BY (x)")?;
     lake.export("SELECT 1 AS id", "numbers/x=null/a.parquet", "")?;
@@ -90,7 +109,8 @@ async fn zones_nulls_and_changed_types_are_read_as_by_duckdb() -> Result<()> {
     writer.write(&untyped)?;
     writer.close()?;
     for sql in [
-        "FROM 'lake/zones.csv'",
+        "SELECT typeof(zoned), epoch(zoned), plain FROM 'lake/zones.csv'",
+        "FROM 'lake/pages/*.json'",
         "FROM 'lake/labels/*/*.parquet'",
         "SELECT id FROM 'lake/labels/*/*.parquet' WHERE x IS NULL",
         "FROM 'lake/numbers/*/*.parquet'",
