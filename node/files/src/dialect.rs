@@ -3,17 +3,17 @@
 
 use std::collections::BTreeSet;
 
-use raftduck_formats::{Detected, IngestError, ReadOptions};
+use raftduck_formats::{Detected, ReadOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::options::Options;
 use crate::set::Failure;
 
 /// The options for which one file settles all.
-const NOTATIONS: [&str; 6] = ["decimal", "date_format", "escape", "null", "quote", "trim"];
-const HEADER_ROWS: &str = "header_rows";
-/// The options that leave lines out. Only a sampled file's notes can tell of that.
-const SKIPS: [&str; 5] = ["skip", "skip_footer", "skip_headers", "skip_empty", "comment"];
+pub(crate) const NOTATIONS: [&str; 6] = ["decimal", "date_format", "escape", "null", "quote", "trim"];
+pub(crate) const HEADER_ROWS: &str = "header_rows";
+/// The options that leave lines or values out. Only a sampled file's notes can tell of that.
+const SKIPS: [&str; 5] = ["skip", "skip_footer", "skip_headers", "comment", "missing"];
 
 /// An option's name and value.
 type Setting = (String, String);
@@ -35,11 +35,6 @@ impl Dialect {
         let mut options = given.dialect()?;
         self.settled.iter().try_for_each(|(name, value)| options.set(name, value)).map_err(|it| it.to_string())?;
         Ok(options)
-    }
-
-    /// Whether another file may resolve the doubt.
-    pub(crate) fn may_settle(error: &IngestError) -> bool {
-        matches!(error, IngestError::Ambiguous { option, .. } if NOTATIONS.contains(option) || *option == HEADER_ROWS)
     }
 
     /// Takes a sampled file that was detected with these options. Returns whether it has settled more.
@@ -91,7 +86,9 @@ impl Dialect {
 fn added(options: &ReadOptions, file: &Detected) -> Vec<Setting> {
     let mut given = Vec::from_iter(options.pairs().into_iter().map(|(name, _)| name));
     given.extend(given.contains(&HEADER_ROWS).then_some("header"));
-    let added = file.options.pairs().into_iter().filter(|(name, _)| !given.contains(name));
+    let options = file.options.pairs().into_iter().filter(|(name, _)| *name != "missing");
+    let words = file.missing_words.iter().map(|word| ("missing", word.clone()));
+    let added = options.chain(words).filter(|(name, _)| !given.contains(name));
     added.map(|(name, value)| (name.to_owned(), value)).collect()
 }
 

@@ -41,6 +41,8 @@ impl Options {
     /// A value is a text, a list of values, or for a struct a list of pairs.
     pub fn of(format: Format, given: &[(String, Value)]) -> Result<Self, String> {
         let (mut options, mut dialect) = (Self { format, ..Self::default() }, ReadOptions::default());
+        // A line of separators is a row of NULLs, as in DuckDB.
+        dialect.set("skip_empty", "false").map_err(|error| error.to_string())?;
         for (name, value) in given {
             options.set(Setting { name, value }, &mut dialect)?;
         }

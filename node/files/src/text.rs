@@ -16,7 +16,7 @@ use raftduck_formats::{
 use raftduck_model::{Column, ColumnType, Table};
 
 use self::download::{Download, SAMPLE_BYTES};
-use crate::dialect::Dialect;
+use crate::dialect::{Dialect, HEADER_ROWS, NOTATIONS};
 use crate::options::{Format, Options};
 use crate::selection::Selection;
 use crate::set::{Failure, FileSet, Schema};
@@ -61,7 +61,7 @@ struct Survey {
     table: NewTable,
     dialect: Dialect,
     notes: Vec<String>,
-    /// The error of the first file that can be read in several ways.
+    /// An error that a later file may resolve, by showing that there is no header.
     doubt: Option<String>,
     sizes: Vec<u64>,
 }
@@ -85,10 +85,9 @@ impl Survey {
             let mut settling = None;
             for text in &texts.files {
                 self.sizes.push(size);
-                let dialect = self.dialect.options(options)?;
-                let request = Request { is_partial: texts.is_partial, ..request(&dialect, given.as_ref()) };
-                let mut found = match detect(text, request) {
-                    Err(doubt) if Dialect::may_settle(&doubt) => {
+                let mut dialect = self.dialect.options(options)?;
+                let mut found = match detect_sample(text, &mut dialect, given.as_ref(), texts.is_partial) {
+                    Err(doubt @ IngestError::Ambiguous { option: HEADER_ROWS, .. }) => {
                         self.doubt.get_or_insert_with(|| set.error(file, doubt.into()));
                         continue;
                     }
@@ -111,6 +110,27 @@ impl Survey {
             Ok(settling)
         })
     }
+}
+
+/// Adds any choice to the options where a notation is in doubt, since only the types count here. Another file may settle
+/// it, or make the column one of texts. Otherwise, reading the file fails.
+fn detect_sample(
+    text: &DataFile,
+    options: &mut ReadOptions,
+    table: Option<&Table>,
+    is_partial: bool,
+) -> Result<Detected, IngestError> {
+    let found =
+        |options: &ReadOptions| detect(text, Request { is_partial, is_sample: true, ..request(options, table) });
+    for _ in NOTATIONS {
+        match found(options) {
+            Err(IngestError::Ambiguous { option, choices, .. }) if NOTATIONS.contains(&option) => {
+                options.set(option, choices.first().map_or("", String::as_str))?;
+            }
+            decided => return decided,
+        }
+    }
+    found(options)
 }
 
 /// As in DuckDB, a JSON object is a row, even if it is the only one and has a list of others.

@@ -48,6 +48,8 @@ pub struct Request<'a> {
     pub path: &'a str,
     /// Whether the file is only the beginning of a text, cut anywhere.
     pub is_partial: bool,
+    /// Whether other files have to be read in the same way.
+    pub is_sample: bool,
     /// Whether the only object of a JSON file may be an envelope around its rows.
     pub may_unwrap: bool,
     pub threads: usize,
@@ -55,7 +57,16 @@ pub struct Request<'a> {
 
 impl<'a> Request<'a> {
     pub fn new(options: &'a ReadOptions, table: Option<&'a Table>) -> Self {
-        Self { options, table, format: None, path: "", is_partial: false, may_unwrap: true, threads: 1 }
+        Self {
+            options,
+            table,
+            format: None,
+            path: "",
+            is_partial: false,
+            is_sample: false,
+            may_unwrap: true,
+            threads: 1,
+        }
     }
 
     /// Whether a program has stated the format. What is valid in it then keeps its standard meaning: every row that
@@ -89,6 +100,8 @@ pub struct Detected {
     pub header_lines: u64,
     /// The first row that does not follow the format.
     pub malformed: Option<Malformed>,
+    /// The words that it has for missing values. Unless all rows were surveyed, the options lack them.
+    pub missing_words: Vec<String>,
     /// The table's columns whose types would change one of the values, and how.
     pub narrowed: Vec<(String, String)>,
     pub(crate) text: Option<TextFormat>,
@@ -114,6 +127,7 @@ impl Detected {
             rows: None,
             header_lines: 0,
             malformed: None,
+            missing_words: Vec::new(),
             narrowed: Vec::new(),
             text: None,
             is_partial: false,
@@ -275,9 +289,7 @@ pub fn detect(file: &DataFile, request: Request<'_>) -> Result<Detected, IngestE
     if footer::detect(&survey, request.is_literal(), &mut found)? {
         survey = Survey::of(file, &found, request)?;
     }
-    if values::detect(&survey.columns, file.sheet.is_some(), request.is_literal(), &mut found)?
-        && request.table.is_none()
-    {
+    if values::detect(&survey.columns, file.sheet.is_some(), request, &mut found)? && request.table.is_none() {
         survey = Survey::of(file, &found, request)?;
     }
     conclude(survey, request, &mut found);
@@ -314,6 +326,7 @@ fn conclude(mut survey: Survey<'_>, request: Request<'_>, found: &mut Detected) 
             found.notes.push(format!("`exclude={name}` names none of its own columns"));
         }
     }
+    found.missing_words.clone_from(&found.options.missing);
     if !survey.is_complete {
         // Later rows may have more such words, and a given list would end the search for them.
         found.options.missing.clone_from(&request.options.missing);

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use raftduck_duckdb::{MAX_RANGE_BYTES, RemoteFiles};
 use raftduck_formats::{Content, DataFile, Input, ReadOptions, Storage, unpack};
 use raftduck_model::limits;
+use serde::de::IgnoredAny;
 use tempfile::NamedTempFile;
 
 use crate::set::Failure;
@@ -54,8 +55,12 @@ impl Download<'_> {
         let mut text = Vec::new();
         // A compressed stream breaks off. If it is damaged instead, reading all of it says so.
         let _ = head.reader()?.take(INFLATED_SAMPLE_BYTES).read_to_end(&mut text);
+        let mut values = serde_json::Deserializer::from_slice(&text).into_iter::<IgnoredAny>();
+        // The head of one large JSON object has no complete row.
+        let is_one_object =
+            text.trim_ascii_start().starts_with(b"{") && values.next().is_some_and(|first| first.is_err());
         let head = Input::Memory(text.into());
-        if head.size() == 0 || matches!(head.content()?, Content::Zip | Content::Tar) {
+        if head.size() == 0 || is_one_object || matches!(head.content()?, Content::Zip | Content::Tar) {
             return self.whole();
         }
         Ok(Texts { files: self.texts(head)?, is_partial: true, _room: None })

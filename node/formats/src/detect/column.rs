@@ -75,6 +75,8 @@ pub(super) enum Sign {
     Currency,
     /// `01067`.
     Code,
+    /// `+4930`.
+    Telephone,
     /// A date that is not in ISO 8601, one that needs an order, and one that another order changes.
     LocalDate,
     OrderedDate,
@@ -325,6 +327,7 @@ impl<'a> Column<'a> {
             (Sign::CommaAndPoint, point.is_none() && has_fraction && text.contains('.')),
             (Sign::Decorated, !is_plain),
             (Sign::Currency, text.contains(CURRENCIES)),
+            (Sign::Telephone, is_telephone),
             (Sign::Code, is_code(any) || is_telephone && self.target.is_none()),
         ];
         signs.into_iter().filter(|(_, is_seen)| *is_seen).for_each(|(sign, _)| self.saw(sign, text));

@@ -3,9 +3,9 @@
 
 use raftduck_model::ColumnType;
 
-use super::Detected;
 use super::column::{Column, Sign, is_time_name};
 use super::infer::InferredType;
+use super::{Detected, Request};
 use crate::error::IngestError;
 use crate::format::Format;
 use crate::options::{DateFormat, DateOrder, Decimal, ReadOptions};
@@ -17,10 +17,10 @@ use crate::parse::notation::is_numeric;
 pub(super) fn detect(
     columns: &[Column<'_>],
     is_sheet: bool,
-    is_literal: bool,
+    request: Request<'_>,
     found: &mut Detected,
 ) -> Result<bool, IngestError> {
-    let before = found.options.clone();
+    let (before, is_literal) = (found.options.clone(), request.is_literal());
     let is_csv = found.format == Format::Csv;
     let typed_if = |may_guess: bool| {
         columns.iter().filter(move |column| column.is_typed() && (may_guess || column.target.is_some()))
@@ -39,7 +39,7 @@ pub(super) fn detect(
             decided => decided?,
         };
         // The rest of a partial text has to be read in the same way.
-        let is_proven = found.is_partial && is_csv && first(&numbers, Sign::Point).is_some();
+        let is_proven = (request.is_partial || request.is_sample) && is_csv && first(&numbers, Sign::Point).is_some();
         let decorated = first(&numbers, Sign::Decorated);
         found.options.decimal = (decorated.is_some() || is_proven).then_some(decimal);
         let unclear = first(&numbers, Sign::UnclearPoint).or(first(&numbers, Sign::UnclearComma));
@@ -209,7 +209,8 @@ pub(super) fn narrowing(column: &Column<'_>) -> Option<String> {
             Some("a time would lose its offset".to_owned())
         }
         kind if is_numeric(kind) => {
-            let text = column.example(Sign::Code).or(column.example(Sign::Currency))?;
+            let text =
+                [Sign::Code, Sign::Currency, Sign::Telephone].into_iter().find_map(|sign| column.example(sign))?;
             Some(format!("{text:?} would become a plain number"))
         }
         _ => None,

@@ -23,6 +23,8 @@ async fn texts_have_one_notation_in_whatever_order_they_come() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     for (folder, clear, unclear, value) in [
         ("decimal", "k;v\nx;1.234,5\n", "k;v\nz;2.000\n", "2000.0"),
+        ("point", "k;v\nx;1.5\n", "k;v\nz;1.234\n", "1.234"),
+        ("words", "k,v\nx,unknown\n", "k,v\nz,01/02/2026\n", "01/02/2026"),
         ("tabs", "k\tv\nx\t1.234,5\n", "k\tv\nz\t2.000\n", "2000.0"),
         ("dates", "k,v\nx,02/13/2026\n", "k,v\nz,02/01/2026\n", "2026-02-01"),
         ("bare", "x,1\ny,2\n", "z,3\n", "3"),
@@ -53,6 +55,9 @@ async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Resu
         ("bare", 1, "z;3\ny;4\n", "no header"),
         ("other_names", 1, "x;a\ny;b\n", "union_by_name"),
         ("late_code", 10, "k;v\nz;007\n", "would become a plain number"),
+        ("late_telephone", 10, "k;v\nz;+4930\n", "would become a plain number"),
+        ("late_missing", 10, "k;v\nz;NA\n", "missing = 'NA'"),
+        ("dates", 0, "k;v\nz;01/02/2026\n", "date_format="),
         ("late_null", 10, "k;v\nNULL;NULL\n", "null = 'NULL'"),
         ("late_title", 10, "Report\n\nk;v\nz;1\n", "skip = '2'"),
         ("late_decimal", 10, "k;v\nz;1.234,0\n", "decimal = ','"),
@@ -68,6 +73,8 @@ async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Resu
         &[vec!["k,v\nx,2026-01-01 10:00:00\n"; 10], vec!["k,v\nx,2026-01-01 10:00:00+02\n"]].concat(),
     )?;
     fails(&lake.admin, "FROM 'lake/zones/*.csv'", "lose its offset").await?;
+    lake.write_each("large", &[&format!("k,v\n{}", "x,1234567\ny,NA\n".repeat(150_000))])?;
+    lake.write("large.json", json!({"v": vec!["x".repeat(200); 11_000]}).to_string())?;
     lake.write_each("no_rows", &["k;v", plain])?;
     for (from, count) in [
         ("read_csv('lake/late_decimal', sample_size = -1)", 21),
@@ -76,6 +83,8 @@ async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Resu
         ("read_csv('lake/decimal', all_varchar = true)", 1),
         ("read_csv('lake/late_code', types = {v: 'INTEGER'})", 21),
         ("read_csv('lake/zones', sample_size = -1)", 11),
+        ("'lake/large/*.csv'", 150_000),
+        ("'lake/large.json'", 1),
         ("'lake/no_rows/*.csv'", 2),
     ] {
         assert_eq!(rows(&lake.admin, &format!("SELECT count(v) FROM {from}")).await?, json!([[count]]), "{from}");
@@ -89,6 +98,7 @@ async fn zones_nulls_and_changed_types_are_read_as_by_duckdb() -> Result<()> {
     lake.write("zones.csv", "zoned,plain\n2026-01-01 10:00:00+02,2026-01-01 10:00:00.5\n")?;
     lake.write("pages/a.json", r#"{"data": [{"a": 1}, {"a": 2}]}"#)?;
     lake.write("pages/b.json", r#"{"data": []}"#)?;
+    lake.write("nulls.csv", "a;b\nx;1\n;\ny;2\n\n")?;
     let labelled = "FROM (VALUES (1, 'NULL'), (2, NULL), (3, 'a')) v(id, x)";
     lake.export(labelled, "labels", "FORMAT parquet, PARTITION_BY (x)")?;
     lake.export("SELECT 1 AS id", "numbers/x=null/a.parquet", "")?;
@@ -111,6 +121,7 @@ async fn zones_nulls_and_changed_types_are_read_as_by_duckdb() -> Result<()> {
     for sql in [
         "SELECT typeof(zoned), epoch(zoned), plain FROM 'lake/zones.csv'",
         "FROM 'lake/pages/*.json'",
+        "FROM 'lake/nulls.csv'",
         "FROM 'lake/labels/*/*.parquet'",
         "SELECT id FROM 'lake/labels/*/*.parquet' WHERE x IS NULL",
         "FROM 'lake/numbers/*/*.parquet'",
