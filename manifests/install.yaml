@@ -654,14 +654,15 @@ spec:
                         server's certificate.
                       type: string
                     claimName:
-                      description: Instead of a bucket, a PersistentVolumeClaim that
-                        all gateways can mount at once (ReadWriteMany).
+                      description: |-
+                        Instead of a bucket, a PersistentVolumeClaim that all gateways, and with movedRows all workers, can mount at once
+                        (ReadWriteMany).
                       type: string
                     endpoint:
                       description: The server's URL, if it is not the cloud's own.
                       type: string
                     identity:
-                      description: Who the gateways are to a bucket, without a Secret.
+                      description: Who the pods are to a bucket, without a Secret.
                       enum:
                       - Machine
                       - Anonymous
@@ -683,7 +684,7 @@ spec:
                     secretName:
                       description: |-
                         A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, GOOGLE_SERVICE_ACCOUNT_KEY, or
-                        AZURE_STORAGE_ACCOUNT_KEY. Gateways read it again when it changes.
+                        AZURE_STORAGE_ACCOUNT_KEY. It is read again when it changes.
                       type: string
                     url:
                       description: 'The bucket and directory: `s3://bucket/folder`,
