@@ -7,7 +7,6 @@ use raftduck_formats::{Detected, ReadOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::options::Options;
-use crate::set::Failure;
 
 /// The options for which one file settles all.
 pub(crate) const NOTATIONS: [&str; 6] = ["decimal", "date_format", "escape", "null", "quote", "trim"];
@@ -38,7 +37,7 @@ impl Dialect {
     }
 
     /// Takes a sampled file that was detected with these options. Returns whether it has settled more.
-    pub(crate) fn learn(&mut self, options: &ReadOptions, file: &Detected) -> Result<bool, Failure> {
+    pub(crate) fn learn(&mut self, options: &ReadOptions, file: &Detected) -> Result<bool, String> {
         let (before, added) = (self.settled.len(), added(options, file));
         // With a word for NULL, detection looks for no others.
         let has_null = added.iter().any(|(name, _)| name == "null");
@@ -48,7 +47,7 @@ impl Dialect {
             }
             match name.as_str() {
                 "header" if self.has_header => {
-                    return Err("it has no header, unlike a file before it: set header = true or false".into());
+                    return Err("it has no header, unlike a file before it: set header = true or false".to_owned());
                 }
                 "header" => self.settled.push((HEADER_ROWS.to_owned(), "0".to_owned())),
                 it if NOTATIONS.contains(&it) || it == "missing" && has_null => self.settled.push((name, value)),
@@ -62,10 +61,10 @@ impl Dialect {
     }
 
     /// Fails if a file that was detected with these options would be read in a way of which nobody is told.
-    pub(crate) fn check(&self, options: &ReadOptions, file: &Detected) -> Result<(), Failure> {
+    pub(crate) fn check(&self, options: &ReadOptions, file: &Detected) -> Result<(), String> {
         if self.separator.is_some() && separator(file) != self.separator && file.rows != Some(0) {
             return Err(
-                "it has another separator than a file with decimal commas: set decimal, or read them apart".into()
+                "it has another separator than a file with decimal commas: set decimal, or read them apart".to_owned()
             );
         }
         let is_news = |setting @ (name, _): &Setting| {
@@ -75,8 +74,7 @@ impl Dialect {
             Some((name, value)) => Err(format!(
                 "it seems to need {name} = '{}', which the sample does not show: set that option, or sample_size = -1",
                 value.replace('\'', "''")
-            )
-            .into()),
+            )),
             None => Ok(()),
         }
     }
