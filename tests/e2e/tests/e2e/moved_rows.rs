@@ -10,9 +10,12 @@ use crate::backups::{self, CLAIM};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a Kubernetes: tests/e2e/run"]
-async fn rows_move_once_the_workers_have_the_location() -> Result<()> {
+async fn rows_move_once_the_workers_have_the_location_on_testcluster() -> Result<()> {
     operator::install().await?;
-    let small = json!({"workers": {"replicas": 1}, "replicationFactor": 1, "partitions": 2});
+    // The test cluster's volumes are bound to a node.
+    let node = json!({"kubernetes.io/hostname": "node1"});
+    let (workers, control) = (json!({"replicas": 1, "nodeSelector": node}), json!({"nodeSelector": node}));
+    let small = json!({"workers": workers, "control": control, "replicationFactor": 1, "partitions": 2});
     let database = backups::create("e2e-moved", small, None).await?;
     let client = database.client().await?;
     client.ddl("CREATE TABLE events (n BIGINT, day DATE)").await?;
