@@ -70,6 +70,33 @@ pub fn parquet_files(folder: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// The table `large`, whose rows are old, and do not compress.
+pub struct Large<'a> {
+    client: &'a Client,
+    /// A multiple of five. Each has about 50 MiB.
+    pub batches: u64,
+}
+
+impl<'a> Large<'a> {
+    pub const BATCH_ROWS: u64 = 200_000;
+    const ROW_BYTES: u64 = 256;
+
+    /// It is empty, and has at least so many bytes once all batches are inserted.
+    pub async fn create(client: &'a Client, bytes: u64, options: &str) -> Result<Self> {
+        client.ddl(&format!("CREATE TABLE large (n BIGINT, ts TIMESTAMPTZ, payload BLOB) {options}")).await?;
+        Ok(Self { client, batches: bytes.div_ceil(Self::BATCH_ROWS * Self::ROW_BYTES).next_multiple_of(5) })
+    }
+
+    pub async fn insert(&self, batch: u64) -> Result<()> {
+        let [first, end, rows] = [batch, batch + 1, self.batches].map(|batches| batches * Self::BATCH_ROWS);
+        let parts = (0..Self::ROW_BYTES / 32).map(|part| format!("unhex(sha256(n || '-{part}'))"));
+        let payload = Vec::from_iter(parts).join(" || ");
+        let time = format!("now() - INTERVAL 103 DAY + to_seconds(n * 8640000 // {rows})");
+        let sql = format!("INSERT INTO large SELECT n, {time}, {payload} FROM range({first}, {end}) r(n)");
+        execute(self.client, &sql).await.map(drop)
+    }
+}
+
 /// The tables `moved` and `kept`, which get the same statements. In these, `$t` stands for either.
 pub struct Twins<'a>(&'a Client);
 

@@ -73,11 +73,22 @@ pub(crate) fn types(schema: &Schema) -> Result<Vec<LogicalTypeHandle>, Box<dyn E
 /// Makes a piece the output of a table function, whose columns have to be the [`types`] of its schema. Without a piece,
 /// the scan ends.
 pub(crate) fn write_chunk(piece: Option<&RecordBatch>, output: &mut DataChunkHandle) -> Result<(), Box<dyn Error>> {
-    // SAFETY: The chunk is alive, and the caller's `bind` has given it these types.
+    let kinds = piece.map(|piece| types(piece.schema_ref())).transpose()?.unwrap_or_default();
+    if !(0..output.num_columns()).zip(&kinds).all(|(place, it)| is_same(it, &output.flat_vector(place).logical_type()))
+    {
+        return Err("the rows do not have the types of the scan".into());
+    }
+    // SAFETY: The chunk is alive, and has these types.
     #[expect(unsafe_code, reason = "the `duckdb` crate has no wrapper for a chunk's raw vectors")]
     unsafe {
         ChunkWriter::default().write(piece, output.get_ptr())
     }
+}
+
+fn is_same(one: &LogicalTypeHandle, other: &LogicalTypeHandle) -> bool {
+    let outline = |it: &LogicalTypeHandle| (it.raw_id(), it.num_children(), it.decimal_width(), it.decimal_scale());
+    outline(one) == outline(other)
+        && (0..one.num_children()).all(|child| is_same(&one.child(child), &other.child(child)))
 }
 
 fn piece(

@@ -137,8 +137,10 @@ fn attempt(shared: &Shared, connection: &Connection) -> Result<Duration, Fault> 
     shared.attachment.count_written(shared.schemas.rewritten_values.swap(0, Relaxed));
     let widest = shared.schemas.widest();
     let reattach = shared.attachment.should_reattach(widest);
+    let mut contained = 0;
     shared.with_retries(|| {
         let flush = |journal: &mut Journal| {
+            contained = shared.checkpoints.unwritten_bytes();
             shared.flush_buffer(connection, journal, Scope::All)?;
             shared.buffer.set_draining(false);
             journal.flush(connection, ValueLayout::at(shared.schemas.level()))
@@ -166,6 +168,7 @@ fn attempt(shared: &Shared, connection: &Connection) -> Result<Duration, Fault> 
         })
     })??;
     shared.attachment.update_free_bytes(connection);
+    shared.checkpoints.note_written(contained);
     for (last, partition) in applied {
         partition.0.checkpointed.send_replace(last);
     }

@@ -320,7 +320,7 @@ impl Store {
     }
 
     /// Checks whether an earlier result is still current. `since` is its
-    /// [`ResultInfo::changed`](query::ResultInfo::changed). If the rows of these tables have not changed since then,
+    /// [`ResultInfo::changed`](crate::ResultInfo::changed). If the rows of these tables have not changed since then,
     /// returns the last applied entry of each partition, otherwise None. The check includes every entry that was
     /// applied before this call.
     pub fn unchanged(
@@ -431,6 +431,11 @@ impl Store {
     /// Free bytes in the file, as of the last checkpoint. New rows are written there before the file grows.
     pub fn free_bytes(&self) -> u64 {
         self.0.shared.attachment.free_bytes()
+    }
+
+    /// The size of the applied rows that no checkpoint contains yet, before compression.
+    pub fn unwritten_bytes(&self) -> u64 {
+        self.0.shared.checkpoints.unwritten_bytes()
     }
 
     /// The memory that cached blocks of the file take. This asks DuckDB, and blocks the thread.

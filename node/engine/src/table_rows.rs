@@ -18,8 +18,8 @@ const WITHOUT_TOMBSTONE: &str = " ANTI JOIN store.main.gone AS g ON g.part = _pa
 
 /// The columns of a physical table, which its past table has too.
 pub(crate) const STORED_COLUMNS: &str = "COLUMNS('^(_part|_idx|_ord|c[0-9]+)$')";
-/// The `rowid` of rows that are not in the physical table: above those that are.
-pub(crate) const NO_ROWID: i64 = 1 << 62;
+/// The `rowid` of rows that are not in the physical table: above those that are, and below that of moved rows.
+pub(crate) const NO_ROWID: i64 = raftduck_model::tier::ROWID as i64 - 1;
 
 /// The rows of a table in some partitions, as of one commit. Its scans may have rows of other partitions, and padding.
 #[derive(Clone, PartialEq, Debug)]

@@ -12,6 +12,7 @@ use raftduck_consensus::group::COMMAND_BYTES;
 use raftduck_consensus::machine::ApplyWaiter;
 use raftduck_model::tier::{self, Slices, TierChange};
 use raftduck_model::{Command, CommandBody, LogIndex, LogTime, PartitionId, TableId};
+use raftduck_wire::http::Space;
 use tokio::time::timeout;
 
 use crate::local_replica::LocalReplica;
@@ -62,6 +63,10 @@ impl<'a> Led<'a> {
         self.tier.slices(self.partition(), table)
     }
 
+    fn space(self) -> Space {
+        space_for(&self.local.group, &self.member.space_now)
+    }
+
     /// Those that have slices.
     pub(crate) fn tables(self) -> Vec<TableId> {
         let next = |before: Option<&TableId>| {
@@ -81,7 +86,7 @@ impl<'a> Led<'a> {
         }
         let applied = async {
             let permit = self.member.flow_control.acquire(table, bytes, Some(&offloaded)).await;
-            if !may_propose(space_for(&self.local.group, &self.member.space_now), bytes) {
+            if !may_propose(self.space(), bytes) {
                 return Err(TierError::Full);
             }
             let proposal = self.local.leadership().ok_or(TierError::Overtaken)?.propose(body);

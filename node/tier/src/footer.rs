@@ -46,13 +46,15 @@ impl Footer {
             let encodings = metadata.row_group(group).column(leaf).page_encoding_stats_mask();
             encodings.is_some_and(|it| it.is_only(Encoding::RLE_DICTIONARY))
         };
-        let kind = |column: usize| match schema.field(column).data_type() {
-            DataType::Utf8
-                if columns.contains(&column) && leaves(self.metadata.parquet_schema(), column).all(is_encoded) =>
-            {
-                DataType::Dictionary(Box::new(DataType::Int32), Box::new(DataType::Utf8))
-            }
-            kind => kind.clone(),
+        let is_text = |column: &usize| schema.field(*column).data_type() == &DataType::Utf8;
+        let texts = columns.iter().copied().filter(is_text);
+        let kept = Vec::from_iter(texts.filter(|it| leaves(self.metadata.parquet_schema(), *it).all(is_encoded)));
+        if kept.is_empty() {
+            return Ok(self.metadata.clone());
+        }
+        let kind = |column: usize| match kept.contains(&column) {
+            true => DataType::Dictionary(Box::new(DataType::Int32), Box::new(DataType::Utf8)),
+            false => schema.field(column).data_type().clone(),
         };
         ArrowReaderMetadata::try_new(
             Arc::clone(metadata),

@@ -92,7 +92,11 @@ impl RowGroup {
                     _ => Arc::clone(rows.column(stored.partition_point(|it| it + Layout::INDEX < *column))),
                 });
             }
-            let schema = schema.get_or_insert_with(|| with_types(&scanned, |place| columns[place].data_type().clone()));
+            let kind = |place: usize| match (columns[place].data_type(), scanned.field(place).data_type()) {
+                (encoded @ DataType::Dictionary(_, values), plain) if **values == *plain => encoded.clone(),
+                (_, plain) => plain.clone(),
+            };
+            let schema = schema.get_or_insert_with(|| with_types(&scanned, kind));
             Ok(RecordBatch::try_new(Arc::clone(schema), columns)?)
         })))
     }

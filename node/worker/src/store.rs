@@ -139,8 +139,8 @@ impl Store {
         }
         let (folder, rows, changed) = (config.data.clone(), engine.clone(), member.groups_changed.clone());
         tokio::spawn(async move {
-            let watching =
-                space::watch(folder, || rows.free_bytes(), space_sender, &is_crowded, || changed.send_replace(()));
+            let file = || space::FileSpace { reusable: rows.free_bytes(), unwritten: rows.unwritten_bytes() };
+            let watching = space::watch(folder, file, space_sender, &is_crowded, || changed.send_replace(()));
             stop.run_until_cancelled(watching).await
         });
         Ok(Self { member, engine, files, records, exchanges, kept_tables: KeptTables::new(config.memory_bytes) })

@@ -8,7 +8,7 @@ use raftduck_wire::client::Client;
 use raftduck_wire::http::{OperationKind, OperationRequest, SqlRequest};
 use serde_json::Value;
 
-use super::{Moved, execute, settle};
+use super::{Large, Moved, execute, settle};
 use crate::cluster::{Cluster, ClusterConfig, Role};
 use crate::metrics::Metrics;
 use crate::minio::Minio;
@@ -17,9 +17,6 @@ use crate::small_volume::SmallVolume;
 const MOVE: &str = "move_after = '2 days', move_to = 'cold'";
 /// After a change of the options, the last rows do not wait for a fuller file.
 const HURRY: &str = "SET (move_after = '47 hours')";
-/// About 50 MiB that do not compress.
-const BATCH_ROWS: u64 = 200_000;
-const ROW_BYTES: u64 = 256;
 const EVENTS: u64 = 20_000_000;
 const RUNS: usize = 21;
 
@@ -46,18 +43,10 @@ async fn exceed_volume(config: ClusterConfig, bytes: u64) -> Result<()> {
         anyhow::Ok((cluster.with_client()?, volume))
     };
     let ((mut cluster, client), volume) = start().await?;
-    client.ddl(&format!("CREATE TABLE large (n BIGINT, ts TIMESTAMPTZ, payload BLOB) WITH ({MOVE})")).await?;
-    let (batches, began) = ((5 * bytes).div_ceil(BATCH_ROWS * ROW_BYTES).next_multiple_of(5), Instant::now());
+    let (table, began) = (Large::create(&client, 5 * bytes, &format!("WITH ({MOVE})")).await?, Instant::now());
+    let batches = table.batches;
     for batch in 0..batches {
-        let (first, rows) = (batch * BATCH_ROWS, batches * BATCH_ROWS);
-        let payload =
-            Vec::from_iter((0..ROW_BYTES / 32).map(|part| format!("unhex(sha256(n || '-{part}'))"))).join(" || ");
-        let time = format!("now() - INTERVAL 103 DAY + to_seconds(n * 8640000 // {rows})");
-        execute(
-            &client,
-            &format!("INSERT INTO large SELECT n, {time}, {payload} FROM range({first}, {first} + {BATCH_ROWS}) r(n)"),
-        )
-        .await?;
+        table.insert(batch).await.with_context(|| cluster.logs())?;
         if (batch + 1) % (batches / 5) == 0 {
             report(&mut cluster, &format!("{} of {batches} batches loaded", batch + 1), began)?;
         }
@@ -67,7 +56,7 @@ async fn exceed_volume(config: ClusterConfig, bytes: u64) -> Result<()> {
     println!("{rows} rows take {} MiB in {files} files, beside a volume of {} MiB", moved >> 20, bytes >> 20);
     let (digest, began) = ("SELECT count(*), sum(n), sum(hash(n, ts, payload)) FROM large", Instant::now());
     let expected = query(&client, digest).await?;
-    ensure!(rows == batches * BATCH_ROWS && moved >= 5 * bytes, "the table is too small: {expected}");
+    ensure!(rows == batches * Large::BATCH_ROWS && moved >= 5 * bytes, "the table is too small: {expected}");
     report(&mut cluster, "queried", began)?;
 
     let (request, began) = (|kind| OperationRequest::new(kind, "cold/backups".to_owned()), Instant::now());

@@ -13,10 +13,10 @@ use raftduck_backup::{Backup, expire};
 use raftduck_duckdb::plain::PlainDuckDb;
 use raftduck_objects::{Error, Location, Locations, Purpose};
 use raftduck_tests::cluster::{Cluster, ClusterConfig, TIMEOUT};
+use raftduck_tests::moved::execute;
 use raftduck_tests::wait::until;
 use raftduck_wire::client::Client;
 use raftduck_wire::http::{ArchiveStatus, SqlRequest};
-use serde_json::Value;
 
 use mock::{Fault, Mock};
 
@@ -34,11 +34,6 @@ async fn start(mock: &Mock, flags: &[&'static str]) -> Result<(Cluster, Client)>
     let control_flags = [&[location], flags].concat().leak();
     let config = ClusterConfig { workers: 1, partitions: 2, control_flags, ..ClusterConfig::default() };
     Cluster::start_with(config).await?.with_client()
-}
-
-async fn execute(client: &Client, sql: &str) -> Result<()> {
-    client.statement::<Value>(&SqlRequest::new(sql), Some(&uuid::Uuid::new_v4().to_string())).await?;
-    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,7 +131,7 @@ async fn copy_ignores_strange_keys_or_names_them() -> Result<()> {
         assert!(error.to_string().contains(&format!("{:?}", format!("in/{key}"))), "{error}");
     }
     assert_eq!(client.query(&SqlRequest::new("SELECT count(*) FROM t")).await?.rows[0][0], 2);
-    execute(&client, "COPY (SELECT 1 AS k, 2 AS n) TO 'b/out' (FORMAT csv, PARTITION_BY (k))").await
+    execute(&client, "COPY (SELECT 1 AS k, 2 AS n) TO 'b/out' (FORMAT csv, PARTITION_BY (k))").await.map(drop)
 }
 
 /// Waits for a round that began after this call.

@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use raftduck_tests::cluster::{Cluster, ClusterConfig, Role, TIMEOUT};
+use raftduck_tests::content::rows;
 use raftduck_tests::load::Load;
+use raftduck_tests::moved::{Large, execute};
 use raftduck_tests::small_volume::SmallVolume;
 use raftduck_tests::{check, wait};
-use raftduck_wire::client::KeyIs;
+use raftduck_wire::client::{Client, KeyIs};
 use raftduck_wire::http::SqlRequest;
+use serde_json::json;
 
 const VOLUME_BYTES: u64 = 512 << 20;
 
@@ -167,6 +170,47 @@ async fn privileged_dropped_tables_are_given_up_when_a_volume_runs_short() -> Re
         client.query(&dropped).await.ok()?.rows.is_empty().then_some(())
     })
     .await
+}
+
+async fn start_on_small_volume(config: ClusterConfig) -> Result<(Cluster, Client, SmallVolume)> {
+    let small = SmallVolume::mount(VOLUME_BYTES)?;
+    let config = ClusterConfig { workers: 1, worker_memory: "1GiB", ..config };
+    let cluster = Cluster::start_with_data(config, |_| Some(small.path().join("data"))).await?;
+    cluster.with_client().map(|(cluster, client)| (cluster, client, small))
+}
+
+/// The worker's memory holds more rows than its volume has left.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "mounts: cargo xtask privileged"]
+async fn privileged_a_load_is_refused_while_its_rows_still_fit_into_a_checkpoint() -> Result<()> {
+    let (cluster, client, _small) = start_on_small_volume(ClusterConfig::default()).await?;
+    let (table, mut batches) = (Large::create(&client, VOLUME_BYTES, "").await?, 0);
+    let refusal = loop {
+        match table.insert(batches).await {
+            Ok(()) => batches += 1,
+            Err(refusal) => break refusal,
+        }
+    };
+    ensure!(batches > 0 && format!("{refusal:#}").contains("add space"), "{refusal:#}\n{}", cluster.logs());
+    execute(&client, "VACUUM").await.with_context(|| cluster.logs())?;
+    assert_eq!(rows(&client, "SELECT count(*)::INTEGER FROM large").await?, json!([[batches * Large::BATCH_ROWS]]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "mounts: cargo xtask privileged"]
+async fn privileged_a_load_of_old_rows_waits_for_the_room_that_their_move_makes() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let flags = vec![&*format!("--location=cold={}", folder.path().display()).leak()].leak();
+    let config = ClusterConfig { worker_flags: flags, control_flags: flags, ..ClusterConfig::default() };
+    let (cluster, client, _small) = start_on_small_volume(config).await?;
+    let table = Large::create(&client, VOLUME_BYTES, "WITH (move_after = '2 days', move_to = 'cold')").await?;
+    for batch in 0..table.batches {
+        table.insert(batch).await.with_context(|| cluster.logs())?;
+    }
+    let count = rows(&client, "SELECT count(DISTINCT n)::INTEGER FROM large").await?;
+    assert_eq!(count, json!([[table.batches * Large::BATCH_ROWS]]));
+    Ok(())
 }
 
 /// Writes a file until this share of the file system is used.

@@ -120,3 +120,19 @@ fn json_is_valid_exactly_if_duckdb_accepts_it() {
         assert_eq!(raftduck_rows::json::is_valid(&text), is_accepted, "{text:?}");
     }
 }
+
+#[test]
+fn a_piece_of_other_types_is_not_written() {
+    let lists = |item: DataType| DataType::new_list(item, true);
+    let piece =
+        |kind: &DataType| RecordBatch::try_from_iter([("a", arrow::array::new_null_array(kind, PIECE))]).unwrap();
+    for (bound, other) in [
+        (DataType::Int8, DataType::Int64),
+        (DataType::Decimal128(4, 1), DataType::Decimal128(38, 1)),
+        (lists(DataType::Int8), lists(DataType::Utf8)),
+    ] {
+        let mut chunk = DataChunkHandle::new(&types(piece(&bound).schema_ref()).unwrap());
+        assert!(write_chunk(Some(&piece(&other)), &mut chunk).is_err(), "{other}");
+        write_chunk(Some(&piece(&bound)), &mut chunk).unwrap();
+    }
+}

@@ -113,6 +113,7 @@ impl Applier {
             shared.buffer.push(&definition, run_groups, part, chunk);
         }
         if bytes > 0 {
+            shared.checkpoints.note_new_rows(bytes);
             shared.checkpoints.note(&shared.options, bytes / CHECKPOINT_DISCOUNT, 0);
         }
         if is_load {

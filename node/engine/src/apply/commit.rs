@@ -168,6 +168,7 @@ impl Applier {
             });
         }
         self.shared.stats.lock().applied_transaction(rows);
+        self.shared.checkpoints.note_new_rows(bytes);
         self.shared.checkpoints.note(&self.shared.options, bytes, noted);
         plan.outcomes
     }

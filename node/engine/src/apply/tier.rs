@@ -65,6 +65,7 @@ impl Applier {
             shared.recalls.fetch_add(1, Relaxed);
             shared.partitions.get(part).0.changes.lock().note(table, index);
             shared.uncheckpointed.fetch_add(2 * bytes + shared.table_bytes(table), Relaxed);
+            shared.checkpoints.note_new_rows(bytes);
             shared.checkpoints.note(&shared.options, bytes, rows);
             self.indexer.note(table, part, rows);
         }
@@ -74,6 +75,10 @@ impl Applier {
             offload.count_deleted(&shared);
             self.sweep_tombstones()?;
             self.compactor.recount(table);
+            // Writers may be waiting for the space, which only a checkpoint frees.
+            if !shared.checkpoints.has_spare_room() {
+                shared.checkpoints.request();
+            }
         }
         outcome.ok_or_else(no_outcome)
     }

@@ -2,6 +2,8 @@
 //! begins.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, MappedMutexGuard, Mutex, MutexGuard};
@@ -23,6 +25,9 @@ const BEGIN_POLL_INTERVAL: Duration = Duration::from_micros(200);
 const MIN_FREE_BYTES: u64 = 4 << 20;
 /// With this much free space, or a fifth of the volume, a worker is not about to refuse rows.
 const SPARE_BYTES: u64 = 20 << 30;
+/// A checkpoint is due once new rows would take the so manyth part of the free space. They take it in the log too, and more
+/// arrive while it is written.
+const FREE_SPACE_DIVISOR: u64 = 8;
 /// How often a checkpoint that waits for free space checks for it.
 const SPACE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -36,6 +41,8 @@ pub(crate) struct Checkpoints {
     marker: PathBuf,
     /// See [`StoreOptions::applies_during_checkpoints`].
     applies_during: bool,
+    /// The bytes of applied rows that no finished checkpoint contains.
+    unwritten: AtomicU64,
     /// The number of completed requests.
     pub completed: watch::Sender<u64>,
 }
@@ -63,6 +70,9 @@ impl Drop for CheckpointGuard<'_> {
 struct PendingWork {
     bytes: u64,
     rows: u64,
+    /// The bytes of new rows, and whether they are many for the volume's free space.
+    new_bytes: u64,
+    is_cramped: bool,
     since: Option<Instant>,
     /// See [`Checkpoints::begin_after`].
     deadline: Option<Instant>,
@@ -89,7 +99,7 @@ impl PendingWork {
     }
 
     fn is_large(&self, options: &StoreOptions) -> bool {
-        self.bytes >= options.checkpoint_bytes || self.rows >= options.checkpoint_rows
+        self.bytes >= options.checkpoint_bytes || self.rows >= options.checkpoint_rows || self.is_cramped
     }
 }
 
@@ -102,6 +112,7 @@ impl Checkpoints {
             gate: Mutex::default(),
             marker,
             applies_during,
+            unwritten: AtomicU64::new(0),
             completed: watch::Sender::new(0),
         }
     }
@@ -137,7 +148,7 @@ impl Checkpoints {
         flush(&mut gate.journal)?;
         // This checkpoint also has what was written since it became due.
         let mut due = self.due.lock();
-        (due.bytes, due.rows) = (0, 0);
+        (due.bytes, due.rows, due.new_bytes, due.is_cramped) = (0, 0, 0, false);
         drop(due);
         (gate.is_checkpointing, gate.applies_during) = (true, self.applies_during && !alone);
         drop(gate);
@@ -154,7 +165,28 @@ impl Checkpoints {
 
     /// The same for rows that come from no log. The limit of rows only bounds what a restart has to replay.
     pub(crate) fn note_unlogged(&self, options: &StoreOptions, bytes: u64) {
+        self.note_new_rows(bytes);
         self.note(options, bytes, 1);
+    }
+
+    /// Records the size of rows for which the file will need room. Call it before [`Self::note`].
+    pub(crate) fn note_new_rows(&self, bytes: u64) {
+        self.unwritten.fetch_add(bytes, Relaxed);
+        let mut due = self.due.lock();
+        due.new_bytes += bytes;
+        if bytes > 0 && due.new_bytes > MIN_FREE_BYTES {
+            let most = MutexGuard::unlocked(&mut due, || self.volume().map(|(_, free)| free / FREE_SPACE_DIVISOR));
+            due.is_cramped = most.is_some_and(|most| due.new_bytes > most);
+        }
+    }
+
+    pub(crate) fn unwritten_bytes(&self) -> u64 {
+        self.unwritten.load(Relaxed)
+    }
+
+    /// Takes what [`Self::unwritten_bytes`] was when a checkpoint began, which has now finished.
+    pub(crate) fn note_written(&self, bytes: u64) {
+        self.unwritten.fetch_sub(bytes, Relaxed);
     }
 
     /// Makes a checkpoint due after this time, unless that is set anew before.
@@ -266,9 +298,14 @@ impl Checkpoints {
     /// Whether the volume is too full for a checkpoint. If the file system does not report its free space, a checkpoint
     /// has to try.
     pub(crate) fn lacks_room(&self) -> bool {
-        let folder = self.marker.parent().unwrap_or(Path::new("."));
-        statvfs(folder)
-            .is_ok_and(|volume| volume.f_blocks > 0 && volume.f_bavail.saturating_mul(volume.f_frsize) < MIN_FREE_BYTES)
+        self.volume().is_some_and(|(_, free)| free < MIN_FREE_BYTES)
+    }
+
+    /// Its total and its free bytes, if the file system reports them.
+    fn volume(&self) -> Option<(u64, u64)> {
+        let volume =
+            statvfs(self.marker.parent().unwrap_or(Path::new("."))).ok().filter(|volume| volume.f_blocks > 0)?;
+        Some([volume.f_blocks, volume.f_bavail].map(|blocks| blocks.saturating_mul(volume.f_frsize)).into())
     }
 
     /// Whether the volume has room for work that can wait.
@@ -278,11 +315,7 @@ impl Checkpoints {
 
     /// How much such work may write.
     pub(crate) fn spare_bytes(&self) -> u64 {
-        let volume = statvfs(self.marker.parent().unwrap_or(Path::new("."))).ok().filter(|volume| volume.f_blocks > 0);
-        volume.map_or(u64::MAX, |volume| {
-            let [total, free] = [volume.f_blocks, volume.f_bavail].map(|blocks| blocks.saturating_mul(volume.f_frsize));
-            free.saturating_sub((total / 5).min(SPARE_BYTES))
-        })
+        self.volume().map_or(u64::MAX, |(total, free)| free.saturating_sub((total / 5).min(SPARE_BYTES)))
     }
 
     /// Waits until a checkpoint is due, and returns the number of requests that it completes. None if the thread should

@@ -83,6 +83,10 @@ async fn append_part(
     if part.ledger {
         return Box::pin(ledger::call(member, &local, part, deadline)).await;
     }
+    if let Some(led) = Led::new(member, &local).filter(|_| part.rows > 0 && !part.ask) {
+        let paced = timeout_at(admit_by, led.keep_pace(TableId(part.table), part.rows)).await;
+        paced.map_err(|_| refuse(Code::Busy, "more rows arrive than the stores can move to their location"))?;
+    }
     if is_only_looked_up(&part, space_for(&local.group, &member.space_now)) {
         // Another store may lead by now and have accepted a write under this key. A quorum confirms that none does.
         if part.ask && !matches!(timeout_at(deadline, local.read_index()).await, Ok(Some(_))) {
@@ -109,6 +113,8 @@ async fn append_part(
 /// Writes a part that deletes rows. Only if some are missing does it look for them in files, so others need no bucket.
 async fn rewrite(led: Led<'_>, part: RowsPart, mut admit_by: Instant, deadline: Instant) -> Result<Written, Failure> {
     let (Led { member, local, .. }, table) = (led, TableId(part.table));
+    // Otherwise the first rows that return might move again before the last are back.
+    let mut hold = None;
     loop {
         let before = led.slices(table);
         let outcome = write(member, local, part.clone(), admit_by, deadline).await;
@@ -117,6 +123,7 @@ async fn rewrite(led: Led<'_>, part: RowsPart, mut admit_by: Instant, deadline: 
         }
         let gone = checks::rewrite(&part, &member.meta.borrow())?.unwrap_or_default();
         let has_changed = led.slices(table) != before;
+        hold.get_or_insert_with(|| led.hold(table));
         match timeout_at(deadline, led.prepare_deletion(table, &gone)).await {
             Ok(Ok(false)) if !has_changed && led.slices(table) == before => return outcome,
             Ok(Ok(_) | Err(TierError::Overtaken)) => admit_by = deadline,
@@ -194,10 +201,6 @@ async fn write(
         deletes: deletes || on_conflict == Some(OnConflict::Replace),
     };
     let after = Stamp(part.after).min(Stamp::MAX);
-    if let Some(led) = Led::new(member, local).filter(|_| part.rows > 0 && table.tiering().is_some()) {
-        let paced = timeout_at(admit_by, led.keep_pace(table.id, part.rows)).await;
-        paced.map_err(|_| refuse(Code::Busy, "more rows arrive than the stores can move to their location"))?;
-    }
     let (permit, admission) = admit(member, local, table.id, bytes, gone.as_ref(), admit_by).await?;
     let (mut part, admission) = check(member, part, &table, bytes, admission).await?;
     // First the leadership, then the catalog: while this call waited, another store may have led and confirmed a DROP

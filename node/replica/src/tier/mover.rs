@@ -21,7 +21,6 @@ use super::{ENTRY_TIMEOUT, Led, TierError};
 use crate::checks;
 use crate::member::Member;
 use crate::rows::{NewFile, decided};
-use crate::space::space_for;
 use crate::watch::Watch;
 
 /// So many partitions of a store move rows at a time. One uploads while the other encodes.
@@ -127,7 +126,8 @@ impl Led<'_> {
         let Some(tiering) = table.tiering().filter(|_| search.next.is_none_or(|next| next <= now)) else {
             return Ok(false);
         };
-        let Some(old) = self.old_rows(table) else { return Ok(false) };
+        let is_held = self.member.tiering.is_held(self.partition(), table.id);
+        let Some(old) = self.old_rows(table).filter(|_| !is_held) else { return Ok(false) };
         let (full, wait) =
             (self.tier.sizes().rows, (tiering.age / REMAINDERS).clamp(pause, self.tier.pauses().remainder));
         let (found, small) = (self.tier.count(&old, full).await?, full.div_ceil(SMALL_FILE_DIVISOR));
@@ -137,7 +137,10 @@ impl Led<'_> {
             update(&|search| (search.next, search.allowance) = (Some(next), None));
             return Ok(false);
         }
-        update(&|search| search.allowance = is_behind.then(|| search.allowance.unwrap_or(found as i64 / 2)));
+        update(&|search| {
+            search.allowance = is_behind.then(|| search.allowance.unwrap_or(found as i64 / 2));
+            search.behind_at = is_behind.then_some(now).or(search.behind_at);
+        });
         self.announce(&old.table).await?;
         let most = if self.space() >= Space::Full { small } else { full };
         let Some(new) = self.tier.encode_old(&old, most, self.new_name(table)?).await? else { return Ok(false) };
@@ -195,10 +198,6 @@ impl Led<'_> {
         let location = table.tiering().ok_or(TierError::Overtaken)?.location.to_owned();
         let folder = tier::folder(self.member.membership.cluster);
         Ok(FileName { location, path: format!("{folder}/t{}/{}.parquet", table.id, Uuid::new_v4().simple()) })
-    }
-
-    fn space(self) -> Space {
-        space_for(&self.local.group, &self.member.space_now)
     }
 
     pub(super) fn now(self) -> u64 {

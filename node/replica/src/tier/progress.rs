@@ -5,19 +5,25 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use raftduck_model::{PartitionId, TableId};
+use raftduck_wire::http::Space;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Led;
 
 /// The pause after a failure doubles up to this.
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// So long after the mover has caught up, a lack of room may still pass: checkpoints free the space, and the log shrinks.
+const ROOM_PATIENCE: Duration = Duration::from_secs(60);
+const ROOM_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(crate) struct Progress {
     searches: Mutex<BTreeMap<(PartitionId, TableId), Search>>,
     /// Of all partitions together, so that a bucket which is down holds up other tables only once.
     failures: Mutex<BTreeMap<TableId, Failure>>,
+    /// One for each [`Hold`].
+    held: Mutex<Vec<(PartitionId, TableId)>>,
     moved: Notify,
 }
 
@@ -31,6 +37,8 @@ pub(super) struct Search {
     pub next_remainder: Option<Instant>,
     /// While rows wait for the mover: how many more the table may take on a crowded volume.
     pub allowance: Option<i64>,
+    /// When rows last waited for it.
+    pub behind_at: Option<Instant>,
 }
 
 struct Failure {
@@ -65,6 +73,10 @@ impl Progress {
         self.failures.lock().retain(|_, failure| failure.until > began);
     }
 
+    pub(super) fn is_held(&self, partition: PartitionId, table: TableId) -> bool {
+        self.held.lock().contains(&(partition, table))
+    }
+
     pub(super) fn is_paused(&self, table: TableId) -> bool {
         self.failures.lock().get(&table).is_some_and(|failure| Instant::now() < failure.until)
     }
@@ -78,22 +90,49 @@ impl Progress {
     }
 }
 
-impl Led<'_> {
-    /// Waits until the table may take so many more rows. The caller has to set a timeout.
+/// Keeps a table's rows in a partition from moving, until it is dropped.
+pub(crate) struct Hold<'a>(&'a Progress, (PartitionId, TableId));
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        let mut held = self.0.held.lock();
+        if let Some(place) = held.iter().position(|it| *it == self.1) {
+            held.swap_remove(place);
+        }
+    }
+}
+
+impl<'a> Led<'a> {
+    pub(crate) fn hold(self, table: TableId) -> Hold<'a> {
+        let (progress, key) = (&self.member.tiering, (self.partition(), table));
+        progress.held.lock().push(key);
+        Hold(progress, key)
+    }
+
+    /// Waits until the table may take so many more rows, and for the room that its mover is making. The caller has to set a
+    /// timeout.
     pub(crate) async fn keep_pace(self, table: TableId, rows: u32) {
-        let progress = &self.member.tiering;
         loop {
-            let moved = progress.moved.notified();
-            let is_allowed = match progress.searches.lock().get_mut(&(self.partition(), table)) {
-                Some(Search { allowance: Some(allowance), .. }) if self.tier.is_crowded() => {
-                    (*allowance > 0).then(|| *allowance -= i64::from(rows)).is_some()
-                }
-                _ => true,
-            };
-            if is_allowed {
+            let moved = self.member.tiering.moved.notified();
+            if self.try_take(table, rows) {
                 return;
             }
-            moved.await;
+            let _ = timeout(ROOM_POLL_INTERVAL, moved).await;
+        }
+    }
+
+    fn try_take(self, table: TableId, rows: u32) -> bool {
+        let (is_short, is_crowded) = (self.space() != Space::Enough, self.tier.is_crowded());
+        let mut searches = self.member.tiering.searches.lock();
+        match searches.get_mut(&(self.partition(), table)) {
+            Some(_) if is_short => {
+                let times = searches.values().filter_map(|search| search.behind_at);
+                times.max().is_none_or(|time| time.elapsed() > ROOM_PATIENCE)
+            }
+            Some(Search { allowance: Some(allowance), .. }) if is_crowded => {
+                (*allowance > 0).then(|| *allowance -= i64::from(rows)).is_some()
+            }
+            _ => true,
         }
     }
 }

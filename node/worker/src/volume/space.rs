@@ -26,11 +26,20 @@ const CROWDED_DIVISOR: u64 = 2;
 /// The time between two checks. In that time, 4 clients that write 50 MB/s each use no more than the levels leave.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+/// What the store's own file means for the room on the volume, in bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct FileSpace {
+    /// Free in the file, for new rows.
+    pub reusable: u64,
+    /// Acknowledged rows that the file has yet to take.
+    pub unwritten: u64,
+}
+
 /// Checks the volume's free space again and again, and sends the level to `sender`. Calls `changed` when the level
-/// changes. `reusable` returns how many free bytes the store's own file has for new rows.
+/// changes.
 pub(crate) async fn watch(
     folder: std::path::PathBuf,
-    reusable: impl Fn() -> u64,
+    file: impl Fn() -> FileSpace,
     sender: watch::Sender<Space>,
     is_crowded: &AtomicBool,
     changed: impl Fn(),
@@ -45,7 +54,8 @@ pub(crate) async fn watch(
                 if unknown.end() {
                     tracing::info!("the volume's free space is known again");
                 }
-                let (now, room) = (level(total, free, reusable()), free + reusable());
+                let file = file();
+                let (now, room) = (level(total, free, file), (free + file.reusable).saturating_sub(file.unwritten));
                 is_crowded.store(now != Space::Enough || room < CROWDED_FREE.min(total / CROWDED_DIVISOR), Relaxed);
                 match now {
                     Space::Enough => {
@@ -78,14 +88,17 @@ pub(crate) fn bytes(folder: &Path) -> rustix::io::Result<(u64, u64)> {
     Ok((found.f_blocks.saturating_mul(found.f_frsize), found.f_bavail.saturating_mul(found.f_frsize)))
 }
 
-fn level(total: u64, free: u64, reusable: u64) -> Space {
+fn level(total: u64, free: u64, FileSpace { reusable, unwritten }: FileSpace) -> Space {
     let used_percent = |free| total.saturating_sub(free).saturating_mul(100).checked_div(total).unwrap_or_default();
+    // What the next checkpoint leaves. The store halts if that finds no room.
+    let (left, reusable) =
+        (free.saturating_sub(unwritten.saturating_sub(reusable)), reusable.saturating_sub(unwritten));
     // New rows reuse the space of dropped tables, but the log cannot. So at least two thirds of the room have to be
     // free on the volume itself.
-    let room = free + reusable.min(free / 2);
+    let room = left + reusable.min(left / 2);
     if used_percent(free) >= SPENT_PERCENT && free < SPENT_FREE {
         Space::Spent
-    } else if used_percent(free) >= FULL_PERCENT && free < FULL_FREE {
+    } else if used_percent(left) >= FULL_PERCENT && left < FULL_FREE {
         Space::Full
     } else if used_percent(room) >= TIGHT_PERCENT && room < TIGHT_FREE {
         Space::Tight
@@ -119,7 +132,22 @@ mod tests {
             (1_000 * GB, 3 * GB, 50 * GB, Space::Full),
             (1_000 * GB, GB, 0, Space::Spent),
         ] {
-            assert_eq!(level(total, free, reusable), wanted, "{free} and {reusable} of {total}");
+            let file = FileSpace { reusable, unwritten: 0 };
+            assert_eq!(level(total, free, file), wanted, "{free} and {reusable} of {total}");
+        }
+    }
+
+    #[test]
+    fn rows_that_await_a_checkpoint_count_as_written() {
+        for (reusable, unwritten, wanted) in [
+            (0, 4, Space::Enough),
+            (0, 5, Space::Tight),
+            (10, 14, Space::Enough),
+            (10, 15, Space::Tight),
+            // Small entries still fit, and may free space.
+            (0, 50, Space::Full),
+        ] {
+            assert_eq!(level(100, 20, FileSpace { reusable, unwritten }), wanted, "{reusable}, {unwritten}");
         }
     }
 }
