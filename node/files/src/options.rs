@@ -51,6 +51,10 @@ impl Options {
             for (name, value) in [("decimal", "both"), ("date_format", "ymd")] {
                 dialect.set(name, value).map_err(|error| error.to_string())?;
             }
+            // With a word for NULL, no others are sought.
+            if dialect.pairs().iter().all(|(name, _)| *name != "null") {
+                dialect.set("null", "").map_err(|error| error.to_string())?;
+            }
         }
         options.dialect = dialect.pairs().into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         let is_given = |names: &[&str]| given.iter().any(|(name, _)| names.contains(&name.as_str()));

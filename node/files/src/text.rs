@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 use raftduck_duckdb::RemoteFiles;
 use raftduck_duckdb::source_scan::{Batches, Scan};
 use raftduck_formats::{
-    DataFile, Detected, IngestError, MESSAGE_BYTES, MemoryReserver, NewTable, ReadOptions, Request, detect, read_within,
+    DataFile, Detected, IngestError, MESSAGE_BYTES, MemoryReserver, NewTable, Purpose, ReadOptions, Request, detect,
+    read_within,
 };
 use raftduck_model::{Column, ColumnType, Table};
 
@@ -120,8 +121,9 @@ fn detect_sample(
     table: Option<&Table>,
     is_partial: bool,
 ) -> Result<Detected, IngestError> {
-    let found =
-        |options: &ReadOptions| detect(text, Request { is_partial, is_sample: true, ..request(options, table) });
+    let found = |options: &ReadOptions| {
+        detect(text, Request { is_partial, purpose: Purpose::Sample, ..Request::new(options, table) })
+    };
     for _ in NOTATIONS {
         match found(options) {
             Err(IngestError::Ambiguous { option, choices, .. }) if NOTATIONS.contains(&option) => {
@@ -131,11 +133,6 @@ fn detect_sample(
         }
     }
     found(options)
-}
-
-/// As in DuckDB, a JSON object is a row, even if it is the only one and has a list of others.
-fn request<'a>(options: &'a ReadOptions, table: Option<&'a Table>) -> Request<'a> {
-    Request { may_unwrap: false, ..Request::new(options, table) }
 }
 
 fn table_of(columns: &[Column]) -> Table {
@@ -194,13 +191,18 @@ fn read(selection: &Selection, file: usize, rows: &SyncSender<Result<RecordBatch
     let (remote, size, spilled) = (&files.remote, set.size(file), &files.spilled);
     let texts = Download { remote, file, size, dialect: &dialect, spilled }.whole()?;
     for text in &texts.files {
-        let found = of_format(detect(text, request(&dialect, Some(&table)))?, text, &set.options)?;
+        let request = Request { purpose: Purpose::Scan, ..Request::new(&dialect, Some(&table)) };
+        let found = of_format(detect(text, request)?, text, &set.options)?;
         set.schema.dialect.check(&dialect, &found)?;
         let is_inferred = |name: &str| {
             set.options.columns.is_empty() && !dialect.given_types().any(|(given, _)| given.eq_ignore_ascii_case(name))
         };
         if let Some((name, how)) = found.narrowed.iter().find(|(name, _)| is_inferred(name)) {
             return Err(format!("column {name:?}: {how}{SAMPLE_ADVICE}").into());
+        }
+        let has_all = set.options.format == Format::Csv && !set.options.union_by_name && found.rows != Some(0);
+        if let Some(name) = found.absent.first().filter(|_| has_all) {
+            return Err(format!("it lacks the column {name:?} of the first file: set union_by_name = true").into());
         }
         let mut chunks = found.chunks(text.input.reader()?);
         while let Some(records) = chunks.next_chunk()? {

@@ -15,6 +15,7 @@ mod sample;
 mod survey;
 mod values;
 
+use std::collections::HashSet;
 use std::io::{BufRead, Read};
 
 use raftduck_model::{ColumnType, Table};
@@ -48,25 +49,23 @@ pub struct Request<'a> {
     pub path: &'a str,
     /// Whether the file is only the beginning of a text, cut anywhere.
     pub is_partial: bool,
-    /// Whether other files have to be read in the same way.
-    pub is_sample: bool,
-    /// Whether the only object of a JSON file may be an envelope around its rows.
-    pub may_unwrap: bool,
+    pub purpose: Purpose,
     pub threads: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// The rows go into a table. Only then may the only object of a JSON file be an envelope around them.
+    Load,
+    /// The file shows the columns of a query, whose other files have to be read in the same way.
+    Sample,
+    /// A query reads it with those columns. All values are surveyed, for [`Detected::narrowed`].
+    Scan,
 }
 
 impl<'a> Request<'a> {
     pub fn new(options: &'a ReadOptions, table: Option<&'a Table>) -> Self {
-        Self {
-            options,
-            table,
-            format: None,
-            path: "",
-            is_partial: false,
-            is_sample: false,
-            may_unwrap: true,
-            threads: 1,
-        }
+        Self { options, table, format: None, path: "", is_partial: false, purpose: Purpose::Load, threads: 1 }
     }
 
     /// Whether a program has stated the format. What is valid in it then keeps its standard meaning: every row that
@@ -104,6 +103,8 @@ pub struct Detected {
     pub missing_words: Vec<String>,
     /// The table's columns whose types would change one of the values, and how.
     pub narrowed: Vec<(String, String)>,
+    /// The table's columns that the file lacks.
+    pub absent: Vec<String>,
     pub(crate) text: Option<TextFormat>,
     pub(crate) is_partial: bool,
     pub(crate) columns: Vec<(String, Guess)>,
@@ -129,6 +130,7 @@ impl Detected {
             malformed: None,
             missing_words: Vec::new(),
             narrowed: Vec::new(),
+            absent: Vec::new(),
             text: None,
             is_partial: false,
             columns,
@@ -221,7 +223,9 @@ impl Detected {
             self.columns.push((name.clone(), Guess { kind, ..Guess::default() }));
         }
         if let Some(table) = request.table {
-            self.columns = Vec::new();
+            let own = HashSet::<_>::from_iter(self.columns.drain(..).map(|(name, _)| name.to_ascii_lowercase()));
+            let names = table.columns.iter().map(|column| &column.name);
+            self.absent = names.filter(|name| !own.contains(&name.to_ascii_lowercase())).cloned().collect();
             let is_other = |(name, kind): &&(String, ColumnType)| {
                 table.column(name).is_none_or(|(_, column)| column.kind != *kind)
             };

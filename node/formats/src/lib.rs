@@ -34,7 +34,7 @@ mod workbook;
 pub use arrow_chunks::ArrowChunks;
 pub use body::{Body, Plan};
 pub use compression::{MAX_WINDOW_LOG, decompressed, explain_window, window_bytes};
-pub use detect::{Detected, Malformed, Request, detect, detect_batches};
+pub use detect::{Detected, Malformed, Purpose, Request, detect, detect_batches};
 pub use error::{IngestError, MemoryReserver, ReserveError};
 pub use format::Format;
 pub use hive::{hive_folder, hive_values};

@@ -77,6 +77,8 @@ pub(super) enum Sign {
     Code,
     /// `+4930`.
     Telephone,
+    /// An integer that a DOUBLE would change.
+    LongInteger,
     /// A date that is not in ISO 8601, one that needs an order, and one that another order changes.
     LocalDate,
     OrderedDate,
@@ -202,7 +204,8 @@ impl<'a> Column<'a> {
             Cell::Unquoted(text) | Cell::Text(text) if reading.is_plain && self.plain_date(text) => {}
             Cell::Unquoted(text) => self.other_value(text.trim(), cell, reading),
             Cell::Text(text) | Cell::Number(text) => self.other_value(text, cell, reading),
-            Cell::Bool(_) | Cell::Json(_) if self.target.is_some() || self.guess.kind == InferredType::Text => {}
+            Cell::Bool(_) | Cell::Json(_) if self.target.is_some() && !reading.infers_all => {}
+            Cell::Bool(_) | Cell::Json(_) if self.guess.kind == InferredType::Text => {}
             Cell::Bool(_) | Cell::Json(_) => self.guess.take(infer_type(cell, false)),
         }
         self.values += 1;
@@ -347,7 +350,11 @@ impl<'a> Column<'a> {
         self.guess.whole = self.guess.whole.max(if standard.contains(['e', 'E']) { 99 } else { whole.len() });
         self.guess.scale = self.guess.scale.max(fraction.len());
         self.guess.is_long |= !fraction.is_empty() && !fits_double(&standard);
-        Some(infer_type(Cell::Text(&standard), true))
+        let kind = infer_type(Cell::Text(&standard), true);
+        if matches!(kind, InferredType::Integer { exact: true, .. } | InferredType::Text) && fraction.is_empty() {
+            self.saw(Sign::LongInteger, text);
+        }
+        Some(kind)
     }
 
     /// The same for a date.
@@ -412,4 +419,6 @@ pub(super) struct Reading<'a> {
     pub is_literal: bool,
     /// Whether cells without quotes are a workbook's typed values.
     pub is_sheet: bool,
+    /// Whether nested values are looked into even if their column has a type.
+    pub infers_all: bool,
 }

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 
 use serde::de::IgnoredAny;
 
-use super::{Detected, HEAD_BYTES, Request};
+use super::{Detected, HEAD_BYTES, Purpose, Request};
 use crate::error::IngestError;
 use crate::format::Format;
 use crate::json_lines::JsonLines;
@@ -67,7 +67,7 @@ pub(super) fn detect(head: &str, request: Request<'_>, found: &mut Detected) -> 
             let outline = outline(text);
             let (first, rest) = text.split_at(outline.end.unwrap_or(text.len()));
             let is_huge = outline.end.is_none() && head.len() > HEAD_BYTES / 4;
-            if request.may_unwrap && (is_huge || outline.end.is_some()) && rest.trim_ascii().is_empty() {
+            if request.purpose == Purpose::Load && (is_huge || outline.end.is_some()) && rest.trim_ascii().is_empty() {
                 unwrap(&outline, is_huge, request, found)?;
             }
             let is_broken_over_lines = first.contains(&b'\n') && serde_json::from_slice::<IgnoredAny>(first).is_ok();

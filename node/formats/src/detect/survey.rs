@@ -7,7 +7,7 @@ use std::thread;
 use raftduck_model::{ColumnType, limits};
 
 use super::column::{Column, Reading, Sign};
-use super::{Detected, Malformed, Request};
+use super::{Detected, Malformed, Purpose, Request};
 use crate::encoding::{self, Evidence};
 use crate::error::IngestError;
 use crate::format::Format;
@@ -44,7 +44,10 @@ impl<'a> Survey<'a> {
         let options = reader.body_options();
         let of_chunk = |chunk: Records| Self::of_chunk(chunk, &options, file.sheet.is_some(), request);
         // JSON has one notation. If its beginning keeps to that, exceptions can be left to each body's own detection.
-        let may_stop = request.table.is_some() && found.format != Format::Csv && file.input.path().is_some();
+        let may_stop = request.table.is_some()
+            && request.purpose != Purpose::Scan
+            && found.format != Format::Csv
+            && file.input.path().is_some();
         let mut survey = Self { is_complete: !request.is_partial, ..Self::default() };
         thread::scope(|scope| {
             let mut running = std::collections::VecDeque::new();
@@ -95,6 +98,7 @@ impl<'a> Survey<'a> {
             is_plain,
             is_csv: format == Format::Csv,
             is_sheet,
+            infers_all: request.purpose == Purpose::Scan,
             is_literal: format != Format::Csv || request.is_literal(),
         };
         let survey = Self { encoding: Evidence::of(&body), header_lines: chunk.line - 1, ..Self::default() };

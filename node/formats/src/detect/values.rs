@@ -5,7 +5,7 @@ use raftduck_model::ColumnType;
 
 use super::column::{Column, Sign, is_time_name};
 use super::infer::InferredType;
-use super::{Detected, Request};
+use super::{Detected, Purpose, Request};
 use crate::error::IngestError;
 use crate::format::Format;
 use crate::options::{DateFormat, DateOrder, Decimal, ReadOptions};
@@ -39,7 +39,9 @@ pub(super) fn detect(
             decided => decided?,
         };
         // The rest of a partial text has to be read in the same way.
-        let is_proven = (request.is_partial || request.is_sample) && is_csv && first(&numbers, Sign::Point).is_some();
+        let is_proven = (request.is_partial || request.purpose == Purpose::Sample)
+            && is_csv
+            && first(&numbers, Sign::Point).is_some();
         let decorated = first(&numbers, Sign::Decorated);
         found.options.decimal = (decorated.is_some() || is_proven).then_some(decimal);
         let unclear = first(&numbers, Sign::UnclearPoint).or(first(&numbers, Sign::UnclearComma));
@@ -204,15 +206,34 @@ fn missing(all: &[Column<'_>], typed: &[&Column<'_>], is_literal: bool, found: &
 
 /// What a value loses in its column's type, which a new column would keep.
 pub(super) fn narrowing(column: &Column<'_>) -> Option<String> {
-    match column.target? {
-        ColumnType::Timestamp if column.guess.kind == InferredType::Timestamp { is_zoned: true } => {
+    let code = [Sign::Code, Sign::Currency, Sign::Telephone].into_iter().find_map(|sign| column.example(sign));
+    match (column.target?, code) {
+        (kind, Some(code)) if is_numeric(kind) => Some(format!("{code:?} would become a plain number")),
+        (ColumnType::Double, _) => column.example(Sign::LongInteger).map(|text| format!("{text} would lose digits")),
+        (ColumnType::Decimal { scale, .. }, _) => {
+            (column.guess.scale > usize::from(*scale)).then(|| "a fraction would be rounded".to_owned())
+        }
+        // The parser refuses what the type cannot hold.
+        _ if column.guess.kind == InferredType::Text => None,
+        (kind, _) => loss(&column.guess.kind, kind),
+    }
+}
+
+/// The same for values of an inferred type, and their parts.
+fn loss(seen: &InferredType, kind: &ColumnType) -> Option<String> {
+    match (seen, kind) {
+        (InferredType::List(item), ColumnType::List(kind)) => loss(item, kind),
+        (InferredType::Struct(fields), ColumnType::Struct(kinds)) => fields
+            .all
+            .iter()
+            .find_map(|(name, seen)| loss(seen, &kinds.iter().find(|(known, _)| known.eq_ignore_ascii_case(name))?.1)),
+        (InferredType::Timestamp { is_zoned: true }, ColumnType::Timestamp) => {
             Some("a time would lose its offset".to_owned())
         }
-        kind if is_numeric(kind) => {
-            let text =
-                [Sign::Code, Sign::Currency, Sign::Telephone].into_iter().find_map(|sign| column.example(sign))?;
-            Some(format!("{text:?} would become a plain number"))
+        (InferredType::Integer { exact: true, .. }, ColumnType::Double) => {
+            Some("a number would lose digits".to_owned())
         }
+        (InferredType::Text, kind) if *kind != ColumnType::Varchar => Some(format!("not all nested values are {kind}")),
         _ => None,
     }
 }

@@ -8,7 +8,8 @@ use arrow::array::{ArrayRef, ListArray, NullArray, RecordBatch};
 use arrow::datatypes::{DataType, Field};
 use parquet::arrow::ArrowWriter;
 use raftduck_tests::content::rows;
-use serde_json::json;
+use raftduck_wire::http::SqlRequest;
+use serde_json::{Value, json};
 
 use super::{Lake, fails};
 
@@ -54,6 +55,8 @@ async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Resu
         ("one_row", 0, "z;3\n", "header_rows="),
         ("bare", 1, "z;3\ny;4\n", "no header"),
         ("other_names", 1, "x;a\ny;b\n", "union_by_name"),
+        ("fewer", 1, "v\n3\n", "lacks the column"),
+        ("late_fewer", 10, "v\n3\n", "lacks the column"),
         ("late_code", 10, "k;v\nz;007\n", "would become a plain number"),
         ("late_telephone", 10, "k;v\nz;+4930\n", "would become a plain number"),
         ("late_missing", 10, "k;v\nz;NA\n", "missing = 'NA'"),
@@ -93,12 +96,41 @@ async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_value_beyond_the_sample_is_changed_to_fit_its_column() -> Result<()> {
+    let lake = Lake::start(&[]).await?;
+    let (plain, zoned) = (r#""2026-01-01T10:00:00""#, r#""2026-01-01T10:00:00+02:00""#);
+    for (usual, late) in [("1", r#""007""#), ("1.5", "9007199254740993"), (plain, zoned)] {
+        for shape in ["$", "[$]", r#"{"a": [{"b": $}]}"#] {
+            let row = |value: &str| format!("{{\"v\": {}}}\n", shape.replace('$', value));
+            lake.write_each("rows", &[vec![&*row(usual); 10], vec![&*(row(usual) + &row(late))]].concat())?;
+            fails(&lake.admin, "FROM read_json('lake/rows')", "sample_size = -1").await?;
+            let count = "SELECT count(DISTINCT v) FROM read_json('lake/rows', sample_size = -1)";
+            assert_eq!(rows(&lake.admin, count).await?, json!([[2]]), "{shape} {late}");
+        }
+    }
+    lake.write_each("fractions", &[vec!["k,v\nx,12345678901234567.1\n"; 10], vec!["k,v\nx,0.25\n"]].concat())?;
+    fails(&lake.admin, "FROM 'lake/fractions/*.csv'", "rounded").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_result_warns_of_the_lines_that_it_leaves_out() -> Result<()> {
+    let lake = Lake::start(&[]).await?;
+    lake.write("sums.csv", "k,v\n1,2\n2,3\nTotal,5\n")?;
+    let request = SqlRequest::new("FROM 'lake/sums.csv'");
+    let (answer, warnings) = lake.admin.statement_with_warnings::<Value>(&request, None).await?;
+    assert_eq!(answer["rows"], json!([[1, 2], [2, 3]]));
+    assert!(warnings.iter().any(|warning| warning.contains("Total")), "{warnings:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn zones_nulls_and_changed_types_are_read_as_by_duckdb() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     lake.write("zones.csv", "zoned,plain\n2026-01-01 10:00:00+02,2026-01-01 10:00:00.5\n")?;
     lake.write("pages/a.json", r#"{"data": [{"a": 1}, {"a": 2}]}"#)?;
     lake.write("pages/b.json", r#"{"data": []}"#)?;
     lake.write("nulls.csv", "a;b\nx;1\n;\ny;2\n\n")?;
+    lake.write("words.csv", "k,v\nNULL,NULL\nx,1\n,NA\n")?;
     let labelled = "FROM (VALUES (1, 'NULL'), (2, NULL), (3, 'a')) v(id, x)";
     lake.export(labelled, "labels", "FORMAT parquet, PARTITION_BY (x)")?;
     lake.export("SELECT 1 AS id", "numbers/x=null/a.parquet", "")?;
@@ -122,6 +154,7 @@ async fn zones_nulls_and_changed_types_are_read_as_by_duckdb() -> Result<()> {
         "SELECT typeof(zoned), epoch(zoned), plain FROM 'lake/zones.csv'",
         "FROM 'lake/pages/*.json'",
         "FROM 'lake/nulls.csv'",
+        "FROM read_csv('lake/words.csv', all_varchar = true)",
         "FROM 'lake/labels/*/*.parquet'",
         "SELECT id FROM 'lake/labels/*/*.parquet' WHERE x IS NULL",
         "FROM 'lake/numbers/*/*.parquet'",

@@ -146,7 +146,8 @@ impl Execution<'_> {
         let mut set = FileSet { options, files, is_guarded: call.is_guarded, schema: Schema::default() };
         let objects = Arc::new(objects);
         set.schema = self.inspect(&set, objects.fetcher()).await?;
-        std::mem::take(&mut set.schema.notes).into_iter().for_each(|note| self.asked.call.notices.add(note));
+        // They tell of skipped lines and changed values, and only warnings come with rows in every protocol.
+        std::mem::take(&mut set.schema.notes).into_iter().for_each(|note| self.asked.call.notices.warn(note));
         let (json, paths) = (serde_json::to_vec(&set).map_err(internal)?, call.paths.clone());
         Ok(ListedFiles { columns: set.schema.columns, set: json, paths, objects })
     }
