@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
@@ -30,6 +31,8 @@ pub(crate) struct State {
     pub is_write_once: bool,
     /// Each request meets these before it succeeds.
     pub faults: Vec<Fault>,
+    /// How long each GET takes.
+    pub read_time: Duration,
     pub requests: usize,
     /// Those of objects.
     pub served_bytes: usize,
@@ -89,6 +92,8 @@ async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Result<()> {
     let key = url.path().strip_prefix("/b/").unwrap_or_default().replace("%3D", "=");
     let request =
         Request { method: method.to_owned(), key, query: url.query_pairs().into_owned().collect(), headers, body };
+    let pause = if method == "GET" { state.lock().read_time } else { Duration::ZERO };
+    tokio::time::sleep(pause).await;
     let (fault, (status, headers, body)) = state.lock().attempt(format!("{method} {target}"), request);
     let head =
         format!("HTTP/1.1 {status} -\r\nconnection: close\r\netag: 1\r\n{headers}content-length: {}", body.len());

@@ -1,5 +1,7 @@
 //! What queries ask of the bucket, and what works without it.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use raftduck_tests::cluster::{Cluster, ClusterConfig, TIMEOUT};
 use raftduck_tests::content::rows;
@@ -115,5 +117,26 @@ async fn only_what_needs_the_bucket_fails_without_it() -> Result<()> {
 
     mock.state.lock().faults.clear();
     settle(&client, "moved").await?;
+    twins.compare().await
+}
+
+/// The files are read a few at a time, and the mover takes less time than that for the rows that are back.
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn rows_that_return_for_an_update_stay_until_all_are_back() -> Result<()> {
+    let mock = Mock::start().await?;
+    let (_cluster, client) = start(&mock).await?;
+    let twins = Twins::create(&client, 5_000).await?;
+    for days in [90, 80, 70, 60, 50, 40] {
+        execute(&client, &format!("ALTER TABLE moved SET (move_after = '{days} days', move_to = 'cold')")).await?;
+        settle(&client, "moved").await?;
+    }
+    let before = mock.state.lock().objects.len();
+    mock.state.lock().read_time = Duration::from_secs(1);
+    twins.change("UPDATE $t SET v = v + 1 WHERE n % 10 = 0").await?;
+    mock.state.lock().read_time = Duration::ZERO;
+    // Each partition may have moved its new rows by now.
+    let uploads = mock.state.lock().objects.len() - before;
+    assert!(uploads <= 2, "{uploads}");
     twins.compare().await
 }
