@@ -51,7 +51,7 @@ pub(crate) fn inspect(set: &FileSet, remote: &RemoteFiles) -> Result<Schema, Str
         stored = stored.into_iter().map(|column| Column::new(column.name, ColumnType::Varchar)).collect();
     }
     if stored.is_empty() {
-        return Err("the files have no columns: set columns = {'name': 'TYPE'}".to_owned());
+        return Err("the files' sample has no columns: set columns = {'name': 'TYPE'}, or sample_size = -1".to_owned());
     }
     let rows = set.files.iter().map(|file| file.size / ROW_BYTES + 1).sum();
     Ok(Schema { stored, dialect, rows, notes, ..Schema::default() })
@@ -197,9 +197,8 @@ fn read(selection: &Selection, file: usize, rows: &SyncSender<Result<RecordBatch
         let is_inferred = |name: &str| {
             set.options.columns.is_empty() && !dialect.given_types().any(|(given, _)| given.eq_ignore_ascii_case(name))
         };
-        if let Some((name, how)) = found.narrowed.iter().find(|(name, _)| is_inferred(name)) {
-            return Err(format!("column {name:?}: {how}{SAMPLE_ADVICE}").into());
-        }
+        // Such a file is still parsed, since an error of the parser has the line.
+        let narrowed = found.narrowed.iter().find(|(name, _)| is_inferred(name));
         let has_all = set.options.format == Format::Csv && !set.options.union_by_name && found.rows != Some(0);
         if let Some(name) = found.absent.first().filter(|_| has_all) {
             return Err(format!("it lacks the column {name:?} of the first file: set union_by_name = true").into());
@@ -209,9 +208,12 @@ fn read(selection: &Selection, file: usize, rows: &SyncSender<Result<RecordBatch
             let (format, body) = records.body();
             let parsed = read_within(format, &body, &chunks.body_options(), &table, MESSAGE_BYTES, &room);
             let parsed = parsed.map_err(|error| explained(&error, &set.options, &|row| records.place(row)))?;
-            if rows.send(Ok(selection.complete(file, &parsed)?)).is_err() {
+            if narrowed.is_none() && rows.send(Ok(selection.complete(file, &parsed)?)).is_err() {
                 return Ok(());
             }
+        }
+        if let Some((name, how)) = narrowed {
+            return Err(format!("column {name:?}: {how}{SAMPLE_ADVICE}").into());
         }
     }
     Ok(())

@@ -293,7 +293,8 @@ pub fn detect(file: &DataFile, request: Request<'_>) -> Result<Detected, IngestE
     if footer::detect(&survey, request.is_literal(), &mut found)? {
         survey = Survey::of(file, &found, request)?;
     }
-    if values::detect(&survey.columns, file.sheet.is_some(), request, &mut found)? && request.table.is_none() {
+    let needs_types = request.table.is_none() || request.purpose == Purpose::Scan;
+    if values::detect(&survey.columns, file.sheet.is_some(), request, &mut found)? && needs_types {
         survey = Survey::of(file, &found, request)?;
     }
     conclude(survey, request, &mut found);

@@ -66,11 +66,13 @@ impl NewTable {
                     joined(&name, inferred(&guess, self.keeps_zones), guess.stated, guess.is_long || guess.whole > 15)?
                 }
             };
-            empty.extend(matches!(kind, PartialType::Unknown).then(|| name.clone()));
+            empty.extend(kind.has_unknown_part().then(|| name.clone()));
             columns.push(Column::new(name, kind.kind()));
         }
         if !empty.is_empty() {
-            notes.push(format!("columns without values become text, unless `types=COLUMN=TYPE` is set: {empty:?}"));
+            notes.push(format!(
+                "columns, items and fields without values become text, unless `types=COLUMN=TYPE` is set: {empty:?}"
+            ));
         }
         Ok(Table { id: TableId(0), name: name.to_owned(), version: SchemaVersion(1), columns, ..Table::default() })
     }

@@ -115,6 +115,15 @@ impl PartialType {
         }
     }
 
+    pub(crate) fn has_unknown_part(&self) -> bool {
+        match self {
+            Self::Unknown => true,
+            Self::Declared(_) | Self::Scalar(_) => false,
+            Self::List(item) => item.has_unknown_part(),
+            Self::Struct(fields) => fields.iter().any(|(_, field)| field.has_unknown_part()),
+        }
+    }
+
     /// The type, with text for the parts of which nothing is known.
     pub fn kind(&self) -> ColumnType {
         match self {

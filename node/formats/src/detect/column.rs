@@ -77,8 +77,6 @@ pub(super) enum Sign {
     Code,
     /// `+4930`.
     Telephone,
-    /// An integer that a DOUBLE would change.
-    LongInteger,
     /// A date that is not in ISO 8601, one that needs an order, and one that another order changes.
     LocalDate,
     OrderedDate,
@@ -350,11 +348,7 @@ impl<'a> Column<'a> {
         self.guess.whole = self.guess.whole.max(if standard.contains(['e', 'E']) { 99 } else { whole.len() });
         self.guess.scale = self.guess.scale.max(fraction.len());
         self.guess.is_long |= !fraction.is_empty() && !fits_double(&standard);
-        let kind = infer_type(Cell::Text(&standard), true);
-        if matches!(kind, InferredType::Integer { exact: true, .. } | InferredType::Text) && fraction.is_empty() {
-            self.saw(Sign::LongInteger, text);
-        }
-        Some(kind)
+        Some(infer_type(Cell::Text(&standard), true))
     }
 
     /// The same for a date.

@@ -204,37 +204,40 @@ fn missing(all: &[Column<'_>], typed: &[&Column<'_>], is_literal: bool, found: &
     }
 }
 
-/// What a value loses in its column's type, which a new column would keep.
+/// What a value loses in its column's inferred type, which a new column would keep.
 pub(super) fn narrowing(column: &Column<'_>) -> Option<String> {
     let code = [Sign::Code, Sign::Currency, Sign::Telephone].into_iter().find_map(|sign| column.example(sign));
     match (column.target?, code) {
         (kind, Some(code)) if is_numeric(kind) => Some(format!("{code:?} would become a plain number")),
-        (ColumnType::Double, _) => column.example(Sign::LongInteger).map(|text| format!("{text} would lose digits")),
-        (ColumnType::Decimal { scale, .. }, _) => {
-            (column.guess.scale > usize::from(*scale)).then(|| "a fraction would be rounded".to_owned())
+        (ColumnType::Decimal { scale, .. }, _) if column.guess.scale > usize::from(*scale) => {
+            Some("a fraction would be rounded".to_owned())
         }
-        // The parser refuses what the type cannot hold.
-        _ if column.guess.kind == InferredType::Text => None,
         (kind, _) => loss(&column.guess.kind, kind),
     }
 }
 
-/// The same for values of an inferred type, and their parts.
+/// The parser converts more than is listed here, such as `1` to a truth value, but only for a type that someone has chosen.
 fn loss(seen: &InferredType, kind: &ColumnType) -> Option<String> {
+    use InferredType::{Boolean, Date, Double, Integer, List, Nothing, Special, Struct, Time, Timestamp};
     match (seen, kind) {
-        (InferredType::List(item), ColumnType::List(kind)) => loss(item, kind),
-        (InferredType::Struct(fields), ColumnType::Struct(kinds)) => fields
+        (List(item), ColumnType::List(kind)) => loss(item, kind),
+        (Struct(fields), ColumnType::Struct(kinds)) => fields
             .all
             .iter()
             .find_map(|(name, seen)| loss(seen, &kinds.iter().find(|(known, _)| known.eq_ignore_ascii_case(name))?.1)),
-        (InferredType::Timestamp { is_zoned: true }, ColumnType::Timestamp) => {
+        (Timestamp { is_zoned: true }, ColumnType::Date | ColumnType::Timestamp) => {
             Some("a time would lose its offset".to_owned())
         }
-        (InferredType::Integer { exact: true, .. }, ColumnType::Double) => {
-            Some("a number would lose digits".to_owned())
-        }
-        (InferredType::Text, kind) if *kind != ColumnType::Varchar => Some(format!("not all nested values are {kind}")),
-        _ => None,
+        (Integer { exact: true, .. }, ColumnType::Double) => Some("a number would lose digits".to_owned()),
+        // The parser refuses a fraction in an integer, and any other number that does not fit.
+        (Integer { .. } | Double | Special { .. }, kind) if is_numeric(kind) => None,
+        (Nothing, _)
+        | (_, ColumnType::Varchar)
+        | (Boolean, ColumnType::Boolean)
+        | (Time, ColumnType::Time)
+        | (Date, ColumnType::Date)
+        | (Date | Timestamp { .. }, ColumnType::Timestamp | ColumnType::TimestampTz) => None,
+        _ => Some(format!("not all values are {kind}")),
     }
 }
 

@@ -99,7 +99,15 @@ async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Resu
 async fn no_value_beyond_the_sample_is_changed_to_fit_its_column() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     let (plain, zoned) = (r#""2026-01-01T10:00:00""#, r#""2026-01-01T10:00:00+02:00""#);
-    for (usual, late) in [("1", r#""007""#), ("1.5", "9007199254740993"), (plain, zoned)] {
+    for (usual, late) in [
+        ("1", r#""007""#),
+        ("1.5", "9007199254740993"),
+        ("true", "1"),
+        ("[1]", r#""[1] ""#),
+        (r#""2026-01-01""#, r#""2026-01-01T00:00:00+09:00""#),
+        (r#""1970-01-01""#, r#""epoch""#),
+        (plain, zoned),
+    ] {
         for shape in ["$", "[$]", r#"{"a": [{"b": $}]}"#] {
             let row = |value: &str| format!("{{\"v\": {}}}\n", shape.replace('$', value));
             lake.write_each("rows", &[vec![&*row(usual); 10], vec![&*(row(usual) + &row(late))]].concat())?;
@@ -113,13 +121,17 @@ async fn no_value_beyond_the_sample_is_changed_to_fit_its_column() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_result_warns_of_the_lines_that_it_leaves_out() -> Result<()> {
+async fn a_result_warns_of_skipped_lines_and_unknown_types() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     lake.write("sums.csv", "k,v\n1,2\n2,3\nTotal,5\n")?;
     let request = SqlRequest::new("FROM 'lake/sums.csv'");
     let (answer, warnings) = lake.admin.statement_with_warnings::<Value>(&request, None).await?;
     assert_eq!(answer["rows"], json!([[1, 2], [2, 3]]));
     assert!(warnings.iter().any(|warning| warning.contains("Total")), "{warnings:?}");
+    lake.write("lists.json", r#"{"v": []}"#)?;
+    let (_, warnings) =
+        lake.admin.statement_with_warnings::<Value>(&SqlRequest::new("FROM 'lake/lists.json'"), None).await?;
+    assert!(warnings.iter().any(|warning| warning.contains("become text")), "{warnings:?}");
     Ok(())
 }
 
