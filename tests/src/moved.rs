@@ -6,6 +6,7 @@ mod measure;
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use raftduck_wire::client::Client;
@@ -44,10 +45,14 @@ pub struct Moved {
 
 /// Waits until all rows of a table are in their places.
 pub async fn settle(client: &Client, table: &str) -> Result<Moved> {
+    settle_within(client, table, 3 * TIMEOUT).await
+}
+
+async fn settle_within(client: &Client, table: &str, limit: Duration) -> Result<Moved> {
     let sums = ["files", "rows", "bytes", "pending_rows"].map(|name| format!("coalesce(sum({name}), 0)::DOUBLE"));
     let sql = format!("SELECT {}, max(error) FROM raftduck.moved_rows WHERE table_name = '{table}'", sums.join(", "));
     let mut last = None;
-    let moved = wait::until("rows have moved", 3 * TIMEOUT, async || {
+    let moved = wait::until("rows have moved", limit, async || {
         let found = last.insert(content::rows(client, &sql).await).as_ref().ok()?[0].clone();
         let (files, rows, bytes, pending, _): (f64, f64, f64, f64, Value) = from_value(found).ok()?;
         (pending == 0.0).then_some(Moved { files: files as usize, rows: rows as u64, bytes: bytes as u64 })

@@ -8,15 +8,17 @@ use raftduck_wire::client::Client;
 use raftduck_wire::http::{OperationKind, OperationRequest, SqlRequest};
 use serde_json::Value;
 
-use super::{Large, Moved, execute, settle};
+use super::{Large, Moved, execute, settle_within};
 use crate::cluster::{Cluster, ClusterConfig, Role};
 use crate::metrics::Metrics;
 use crate::minio::Minio;
 use crate::small_volume::SmallVolume;
 
 const MOVE: &str = "move_after = '2 days', move_to = 'cold'";
-/// After a change of the options, the last rows do not wait for a fuller file.
+/// After a change of the options, the rows that a partition knows to be committed do not wait for a fuller file.
 const HURRY: &str = "SET (move_after = '47 hours')";
+/// The others wait for up to ten minutes.
+const PATIENCE: Duration = Duration::from_secs(900);
 const EVENTS: u64 = 20_000_000;
 const RUNS: usize = 21;
 
@@ -52,7 +54,7 @@ async fn exceed_volume(config: ClusterConfig, bytes: u64) -> Result<()> {
         }
     }
     execute(&client, &format!("ALTER TABLE large {HURRY}")).await?;
-    let Moved { files, rows, bytes: moved } = settle(&client, "large").await?;
+    let Moved { files, rows, bytes: moved } = settle_within(&client, "large", PATIENCE).await?;
     println!("{rows} rows take {} MiB in {files} files, beside a volume of {} MiB", moved >> 20, bytes >> 20);
     let (digest, began) = ("SELECT count(*), sum(n), sum(hash(n, ts, payload)) FROM large", Instant::now());
     let expected = query(&client, digest).await?;
@@ -143,7 +145,7 @@ async fn compare_speeds(config: ClusterConfig) -> Result<()> {
 async fn settle_most(client: &Client) -> Result<u64> {
     let sql = format!("SELECT bytes::DOUBLE FROM raftduck.moved_rows WHERE pending_rows < {}", EVENTS / 1_000);
     let bytes = async || query(client, &sql).await.ok()?[0][0].as_f64();
-    Ok(crate::wait::until("rows have moved", Duration::from_secs(900), bytes).await? as u64)
+    Ok(crate::wait::until("rows have moved", PATIENCE, bytes).await? as u64)
 }
 
 fn median(mut times: Vec<Duration>) -> Duration {
