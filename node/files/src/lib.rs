@@ -3,6 +3,7 @@
 //! A gateway checks the [`Options`] and lists the files. All else runs in child processes, since it decodes bytes that
 //! are not ours: first `inspect` finds the columns, and then the statement's process scans a `table`.
 
+mod conversion;
 mod dialect;
 mod inspect;
 mod options;

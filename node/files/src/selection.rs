@@ -6,13 +6,15 @@ use std::sync::atomic::AtomicU64;
 use arrow::array::{RecordBatch, RecordBatchOptions, new_null_array};
 use arrow::datatypes::SchemaRef;
 use raftduck_duckdb::RemoteFiles;
-use raftduck_formats::convert;
 use raftduck_model::bounds::{Bounds, Condition};
 use raftduck_model::{Column, Table};
 use raftduck_rows::arrow_schema;
 
+use crate::conversion::convert_exactly;
 use crate::partitions::{Constant, constants};
 use crate::set::{Failure, FileSet};
+
+const UNION_ADVICE: &str = "; union_by_name = true looks for a type that fits all files";
 
 /// A set of files, as a table.
 pub(crate) struct Files {
@@ -89,8 +91,11 @@ impl Selection {
                     match fields.iter().zip(rows.columns()).find(|(it, _)| it.name().eq_ignore_ascii_case(name)) {
                         None => nulls(),
                         Some((_, values)) if values.data_type() == field.data_type() => Arc::clone(values),
-                        Some((_, values)) => convert(values, kind).map_err(|error| {
-                            format!("column {name:?} cannot be read as {kind}, its type in other files: {error}")
+                        Some((_, values)) => convert_exactly(values, kind).map_err(|error| {
+                            let advice = if self.files.set.options.union_by_name { "" } else { UNION_ADVICE };
+                            format!(
+                                "column {name:?} cannot be read as {kind}, its type in other files: {error}{advice}"
+                            )
                         })?,
                     }
                 }

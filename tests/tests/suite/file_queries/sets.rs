@@ -121,6 +121,33 @@ async fn no_value_beyond_the_sample_is_changed_to_fit_its_column() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_value_of_parquet_is_changed_to_fit_the_first_file() -> Result<()> {
+    let lake = Lake::start(&[]).await?;
+    let nanos = "TIMESTAMP_NS '2026-01-01 00:00:00.000000001'";
+    for (first, fitting, changed) in [
+        ("1.5::DECIMAL(4, 1)", "2.5::DECIMAL(5, 2)", "1.55::DECIMAL(5, 2)"),
+        ("1.5::DECIMAL(2, 1)", "0.1::DOUBLE", "1.55::DOUBLE"),
+        ("1.5::DOUBLE", "0.1::DECIMAL(9, 2)", "0.123456789012345678901::DECIMAL(38, 21)"),
+        ("0.5::FLOAT", "'nan'::DOUBLE", "16777217::DOUBLE"),
+        ("1.5::DOUBLE", "7::BIGINT", "9007199254740993"),
+        ("1", "'7'", "'007'"),
+        ("DATE '2026-01-02'", "TIMESTAMP_NS '2026-01-01'", nanos),
+        ("TIMESTAMP '2026-01-02'", "TIMESTAMP_NS '2026-01-01 00:00:00.000001'", nanos),
+        ("TIMESTAMPTZ '2026-01-02'", "TIMESTAMP_NS '2026-01-01 00:00:00.000001'", nanos),
+    ] {
+        for shape in ["$", "[$, NULL]", "{a: [{b: $}]}", "MAP {1: $}"] {
+            for (name, value) in [("a", first), ("b", fitting), ("c", changed)] {
+                let query = format!("SELECT {} AS v UNION ALL SELECT NULL", shape.replace('$', value));
+                lake.export(&query, &format!("typed/{name}.parquet"), "")?;
+            }
+            lake.judge("FROM 'lake/typed/[ab].parquet'").await?;
+            fails(&lake.admin, "FROM 'lake/typed/*.parquet'", "would change; union_by_name").await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_result_warns_of_skipped_lines_and_unknown_types() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     lake.write("sums.csv", "k,v\n1,2\n2,3\nTotal,5\n")?;
