@@ -44,7 +44,7 @@ pub async fn reconcile_resource(cached: Arc<ResourceMeta>, context: Arc<Context>
                 order_time_limit: ORDER_TIME_LIMIT,
             };
             let mut state = context.states.take(&cached);
-            state.set_generation(resource.metadata.generation);
+            state.set_resource(&resource.metadata);
             let mut live = Live::new(&context, &publisher, &cluster, &owner);
             let reconciled = reconcile(&request, &mut state, &mut live).await;
             context.states.put(&cached, state);

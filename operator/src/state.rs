@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::mem;
 use std::time::{Duration, Instant};
 
-use kube::api::PartialObjectMeta;
+use kube::api::{ObjectMeta, PartialObjectMeta};
 use kube::runtime::reflector::ObjectRef;
 use parking_lot::Mutex;
 use raftduck_operator_api::AnalyticsCluster;
@@ -65,6 +65,7 @@ pub struct ReconcileState {
     /// A hash of the password that each declared user was last given.
     pub(crate) passwords: HashMap<String, u64>,
     pub credential: Option<String>,
+    uid: Option<String>,
     generation: Option<i64>,
     refusals: HashMap<String, RefusedStep>,
     /// Since when this process has seen pods unready, by their UIDs.
@@ -81,10 +82,14 @@ struct RefusedStep {
 }
 
 impl ReconcileState {
-    /// Forgets all refusals if the spec has changed, since the steps may succeed now.
-    pub(crate) fn set_generation(&mut self, generation: Option<i64>) {
-        if self.generation != generation {
-            self.generation = generation;
+    /// Forgets everything if it was of an earlier resource of the same name, whose deletion starts no reconcile. Forgets all
+    /// refusals if the spec has changed, since the steps may succeed now.
+    pub(crate) fn set_resource(&mut self, resource: &ObjectMeta) {
+        if self.uid != resource.uid {
+            *self = Self { uid: resource.uid.clone(), ..Self::default() };
+        }
+        if self.generation != resource.generation {
+            self.generation = resource.generation;
             self.refusals.clear();
         }
     }
@@ -127,10 +132,25 @@ fn backoff(first: Duration, times: u32, longest: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
     use kube::core::PartialObjectMetaExt;
 
     use super::*;
+
+    #[test]
+    fn a_resource_inherits_nothing_from_an_earlier_one_of_its_name() {
+        let with_uid = |uid: &str| ObjectMeta { uid: Some(uid.to_owned()), generation: Some(1), ..Default::default() };
+        let (mut state, now) = (ReconcileState::default(), Instant::now());
+        state.set_resource(&with_uid("first"));
+        state.record_refusal("restore".to_owned(), String::new(), now);
+        state.passwords.insert("alice".to_owned(), 1);
+        state.credential = Some("secret".to_owned());
+        for (uid, is_known) in [("first", true), ("second", false)] {
+            state.set_resource(&with_uid(uid));
+            let known =
+                [state.refusal("restore", now).is_some(), !state.passwords.is_empty(), state.credential.is_some()];
+            assert_eq!(known, [is_known; 3], "{uid}");
+        }
+    }
 
     #[test]
     fn one_resources_failures_are_not_anothers() {
