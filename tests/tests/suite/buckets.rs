@@ -128,7 +128,7 @@ async fn copy_ignores_strange_keys_or_names_them() -> Result<()> {
     for key in strange {
         let folder = key.split('/').next().unwrap_or_default();
         let error = execute(&client, &format!("COPY t FROM 'b/in/{folder}/'")).await.err().context(key)?;
-        assert!(error.to_string().contains(&format!("{:?}", format!("in/{key}"))), "{error}");
+        assert!(format!("{error:#}").contains(&format!("{:?}", format!("in/{key}"))), "{error:#}");
     }
     assert_eq!(client.query(&SqlRequest::new("SELECT count(*) FROM t")).await?.rows[0][0], 2);
     execute(&client, "COPY (SELECT 1 AS k, 2 AS n) TO 'b/out' (FORMAT csv, PARTITION_BY (k))").await.map(drop)
