@@ -51,6 +51,7 @@ pub use keys::keys;
 pub(crate) use local::groups;
 pub use lookups::lookups;
 pub use merge::AGGREGATES;
+pub(crate) use merge::is_aggregate;
 pub use names::Describe;
 pub use opaque::STATEFUL;
 pub(crate) use source::conditions;

@@ -19,7 +19,7 @@ pub const AGGREGATES: &[&str] = &[
     "variance", "variant_group_array", "variant_group_object", "wavg", "weighted_avg",
 ];
 
-pub(super) fn is_aggregate(name: &str) -> bool {
+pub(crate) fn is_aggregate(name: &str) -> bool {
     AGGREGATES.binary_search(&name.to_ascii_lowercase().as_str()).is_ok()
 }
 

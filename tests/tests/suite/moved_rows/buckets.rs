@@ -17,7 +17,7 @@ use crate::buckets::mock::{Fault, Mock};
 const RECENT_IN_A_ZONE: &str = "SET TimeZone = 'Asia/Kolkata'; SELECT sum(v) FROM $t WHERE ts > now() - INTERVAL 1 DAY";
 
 /// Without a cache. The gateway rarely looks for dead files, so all requests for files are the worker's.
-async fn start(mock: &Mock) -> Result<(Cluster, Client)> {
+pub(super) async fn start(mock: &Mock) -> Result<(Cluster, Client)> {
     let config = config(&mock.location.replacen("b=", "cold=", 1));
     let worker_flags = [config.worker_flags, &["--cache-size=0", "--answer-cache=0"]].concat().leak();
     let control_flags = &config.control_flags[..1];
@@ -76,6 +76,8 @@ async fn a_query_fetches_only_its_days() -> Result<()> {
         "FROM $t ORDER BY ts DESC, n LIMIT 10",
         "SELECT n, ts AS moment FROM $t WHERE v < 9 ORDER BY 2 DESC NULLS FIRST, n LIMIT 5 OFFSET 3",
         "SELECT e.* FROM $t e WHERE e.ts < current_date - 1 ORDER BY e.ts DESC, e.n LIMIT 100",
+        "SELECT max(ts) FROM $t",
+        "SELECT current_date - max(e.ts)::DATE AS age FROM $t e WHERE v < 9",
     ] {
         assert_eq!(fetched_by(newest).await?, 0.0, "{newest}");
     }

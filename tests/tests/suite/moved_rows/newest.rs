@@ -34,6 +34,22 @@ const QUERIES: [&str; 19] = [
     "SELECT a.* FROM (FROM $t WHERE n > 20) a FULL JOIN (SELECT DISTINCT ts FROM $t) b USING (ts) ORDER BY ts $o",
 ];
 
+/// `$w` is a condition that leaves recent rows, only moved ones, or none.
+const MAXIMA: [&str; 12] = [
+    "SELECT max(ts) FROM $t WHERE $w",
+    "SELECT max(e.ts)::DATE AS ts, current_date - max(e.ts)::DATE FROM $t e WHERE $w LIMIT 5",
+    "SELECT coalesce(max(ts), '2000-01-01') FROM $t WHERE $w",
+    "SELECT max(ts), count(*), sum(1) FROM $t WHERE $w",
+    "SELECT max(ts), max(n) FROM $t WHERE $w",
+    "SELECT max(ts), max(s.ts) FROM $t WHERE $w",
+    "SELECT max(s.ts) FROM $t WHERE $w",
+    "SELECT max(ts), max(ts) FILTER (n > 40), max(ts, 20) FROM $t WHERE $w",
+    "SELECT max(ts), (SELECT min(e.n)) FROM $t e WHERE $w",
+    "SELECT max(ts) FROM $t WHERE $w HAVING count(*) < 20",
+    "SELECT max(ts) FROM (SELECT n, n || ts::VARCHAR AS ts FROM $t) WHERE $w",
+    "SELECT max(b.ts) FROM (SELECT n FROM $t WHERE $w) a LEFT JOIN $t b ON b.n = a.n + 5",
+];
+
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn the_newest_rows_are_the_same_however_many_have_moved() -> Result<()> {
@@ -54,7 +70,13 @@ async fn the_newest_rows_are_the_same_however_many_have_moved() -> Result<()> {
             let order = format!("DESC {nulls}, n LIMIT {limit} OFFSET {offset}");
             twins.compare_on(&format!("SET TimeZone = '{zone}'; {}", query.replace("$o", &order))).await?;
         }
+        for query in MAXIMA {
+            for condition in ["n > 2", "n > 20", "n = 15", "n < 0"] {
+                twins.compare_on(&query.replace("$w", condition)).await?;
+            }
+        }
     }
+    twins.compare_on("SELECT n FROM $t ORDER BY ts DESC, n LIMIT TRY_CAST(10 AS DECIMAL(1, 0))").await?;
     for (limit, max_rows, count, truncated) in
         [(5, 9, 5, false), (30, 4, 4, true), (30, 20, 20, true), (30, 40, 30, false)]
     {
