@@ -7,6 +7,8 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, StringArray, UInt32Array};
 use arrow::compute::{cast, take};
 use arrow::datatypes::{DataType, Int64Type};
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime};
 use raftduck_formats::{convert, hive_values};
 use raftduck_model::bounds::{Bounds, Value};
 use raftduck_model::{Column, ColumnType};
@@ -27,7 +29,8 @@ impl Constant {
         let is_kept = |text: &&str| kind == ColumnType::Varchar || !(text.is_empty() || is_null_word(text));
         let texts: ArrayRef = Arc::new(StringArray::from_iter(texts.iter().map(|it| it.as_deref().filter(is_kept))));
         let values = convert(&texts, &kind).map_err(|error| format!("the directories for {name:?}: {error}"))?;
-        let is_number = kind.is_integer() || matches!(kind, ColumnType::Date | ColumnType::Timestamp);
+        let is_number =
+            kind.is_integer() || matches!(kind, ColumnType::Date | ColumnType::Timestamp | ColumnType::TimestampTz);
         let numbers = is_number.then(|| cast(&values, &DataType::Int64).ok()).flatten();
         // A number that is too large has become NULL.
         let numbers = numbers.filter(|numbers| numbers.null_count() == values.null_count());
@@ -106,15 +109,17 @@ fn is_null_word(text: &str) -> bool {
     text.eq_ignore_ascii_case("null")
 }
 
-/// A number with leading zeros stays text, and so does a time with an offset.
+/// A number with leading zeros stays text.
 fn type_of(text: &str) -> ColumnType {
-    let has_date =
-        text.get(..10).is_some_and(|day| day.parse::<jiff::civil::Date>().is_ok_and(|it| it.to_string() == day));
-    match text.len() {
-        10 if has_date => ColumnType::Date,
-        16.. if has_date && !text[10..].contains(['+', '-']) && text.parse::<jiff::civil::DateTime>().is_ok() => {
-            ColumnType::Timestamp
-        }
+    let is_day = |day: &str| {
+        let has_century = day.starts_with(|it: char| it.is_ascii_digit()) && day.find('-') == Some(4);
+        has_century && !day.contains(' ') && Date::strptime("%Y-%m-%d", day).is_ok()
+    };
+    let has_time = text.len() >= 16 && text.get(..10).is_some_and(is_day) && !text.contains('[');
+    match text {
+        _ if is_day(text) => ColumnType::Date,
+        _ if has_time && text.parse::<Timestamp>().is_ok() => ColumnType::TimestampTz,
+        _ if has_time && text.parse::<DateTime>().is_ok() => ColumnType::Timestamp,
         _ if text.parse::<i64>().is_ok_and(|number| number.to_string() == text) => ColumnType::BigInt,
         _ => ColumnType::Varchar,
     }

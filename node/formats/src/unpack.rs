@@ -37,11 +37,14 @@ impl DataFile {
 
 /// Whether a file of a folder or an archive only accompanies the data, such as `_SUCCESS`, `.DS_Store` or `README`.
 pub fn is_auxiliary(path: &str) -> bool {
-    let is_hidden =
-        |part: &str| !matches!(part, "." | "..") && part.starts_with(['.', '_', '~']) && !part.contains('=');
-    let name = path.rsplit('/').next().unwrap_or(path).to_ascii_lowercase();
+    let is_hidden = |part: &str| !matches!(part, "." | "..") && part.starts_with(['.', '_', '~']);
+    // As in Spark, the name of a partition column may begin with an underscore.
+    let is_partition = |folder: &str| folder.starts_with('_') && folder.contains('=');
+    let (folders, name) = path.rsplit_once('/').unwrap_or(("", path));
+    let name = name.to_ascii_lowercase();
     let (stem, extension) = name.rsplit_once('.').unwrap_or((&name, ""));
-    path.split('/').any(is_hidden)
+    folders.split('/').any(|folder| is_hidden(folder) && !is_partition(folder))
+        || is_hidden(&name)
         || matches!(stem, "readme" | "license" | "licence" | "copying") && matches!(extension, "" | "txt")
         || matches!(extension, "md" | "pdf" | "png" | "jpg" | "docx" | "crc" | "md5" | "sha256" | "ini" | "db")
 }

@@ -35,7 +35,7 @@ pub(crate) trait Backend: Send + Sync {
     fn get(&self, key: String, range: Option<Range<u64>>) -> Call<'_, Download>;
     fn create(&self, key: String, bytes: Bytes) -> Call<'_, ()>;
     fn upload(&self, key: String) -> Call<'_, Box<dyn Writer>>;
-    fn list(&self, folder: String) -> BoxStream<'static, Result<Object>>;
+    fn list(&self, folder: String, link_depth: usize) -> BoxStream<'static, Result<Object>>;
     fn list_folders(&self, folder: String) -> Call<'_, Vec<String>>;
     fn delete(&self, key: String) -> Call<'_, ()>;
 }

@@ -105,7 +105,7 @@ impl Backend for Bucket {
         Box::pin(async move { Ok(Box::new(Parts::new(self.clone(), parse(&key)?)) as Box<dyn Writer>) })
     }
 
-    fn list(&self, folder: String) -> BoxStream<'static, Result<Object>> {
+    fn list(&self, folder: String, _link_depth: usize) -> BoxStream<'static, Result<Object>> {
         let listed = match parse(&folder) {
             Ok(folder) => self.store.list(Some(&folder)),
             Err(error) => return stream::iter([Err(error)]).boxed(),

@@ -37,11 +37,11 @@ impl Directory {
 
     /// The path for `key`, unless a symbolic link leads it out of the root.
     fn locate(&self, key: impl AsRef<Path>) -> Result<PathBuf> {
-        let path = self.root.join(key);
+        let path = self.root.join(&key);
         let existing = self.within(&path).find_map(|ancestor| ancestor.canonicalize().ok());
         match existing {
             Some(real) if !real.starts_with(self.root.canonicalize()?) => {
-                Err(Error::Invalid("a symbolic link leads out of the location".to_owned()))
+                Err(Error::Invalid(format!("{:?} leads out of the location by a symbolic link", key.as_ref())))
             }
             _ => Ok(path),
         }
@@ -123,9 +123,10 @@ impl Backend for Directory {
         self.run(move |directory| Ok(Box::new(directory.begin(&key)?) as Box<dyn Writer>))
     }
 
-    fn list(&self, folder: String) -> BoxStream<'static, Result<Object>> {
-        let walk =
-            Walk { directory: self.clone(), waiting: vec![folder.into()], folder: PathBuf::new(), entries: None };
+    fn list(&self, folder: String, link_depth: usize) -> BoxStream<'static, Result<Object>> {
+        let link_depth = Path::new(&folder).iter().count() + link_depth;
+        let (directory, waiting) = (self.clone(), vec![folder.into()]);
+        let walk = Walk { directory, link_depth, waiting, folder: PathBuf::new(), entries: None };
         let pages = stream::try_unfold(walk, |mut walk| {
             blocking(move || {
                 let page: Vec<_> = std::iter::from_fn(|| walk.advance().transpose()).take(PAGE_OBJECTS).collect();
@@ -184,9 +185,11 @@ impl Writer for PartialFile {
     }
 }
 
-/// A recursive listing. It does not follow symbolic links to folders, which can form cycles.
+/// A recursive listing.
 struct Walk {
     directory: Directory,
+    /// Symbolic links to folders can form cycles, so only those whose paths have at most so many parts are followed.
+    link_depth: usize,
     /// Not text: the files in a folder whose name is not UTF-8 are listed too, so that reading them fails visibly.
     waiting: Vec<PathBuf>,
     folder: PathBuf,
@@ -203,7 +206,7 @@ impl Walk {
                 continue;
             };
             match self.visit(&entry?) {
-                // Deleted in the meantime, or a link that leads outside.
+                // Deleted in the meantime, or a link that leads nowhere.
                 Ok(None) | Err(Error::NotFound(_) | Error::Invalid(_)) => {}
                 found => return found,
             }
@@ -213,11 +216,16 @@ impl Walk {
     fn visit(&mut self, entry: &fs::DirEntry) -> Result<Option<Object>> {
         let Some(name) = name_of(entry) else { return Ok(None) };
         let (path, kind) = (self.folder.join(entry.file_name()), entry.file_type()?);
-        if kind.is_dir() {
+        if kind.is_dir() || kind.is_symlink() && path.iter().count() <= self.link_depth && entry.path().is_dir() {
             self.waiting.push(path);
             return Ok(None);
         }
-        let metadata = if kind.is_symlink() { fs::metadata(self.directory.locate(&path)?) } else { entry.metadata() }?;
+        let metadata = match kind.is_symlink().then(|| self.directory.locate(&path)) {
+            Some(Ok(link)) => fs::metadata(link),
+            // A link to a file outside is listed with its own size, so that reading it fails visibly.
+            Some(Err(_)) if !entry.path().is_file() => return Ok(None),
+            _ => entry.metadata(),
+        }?;
         let modified = metadata.modified()?;
         if name.starts_with(PARTIAL) {
             if modified.elapsed().is_ok_and(|age| age > ABANDONED_AFTER) {
@@ -226,7 +234,7 @@ impl Walk {
             return Ok(None);
         }
         let path = path.to_string_lossy().into_owned();
-        Ok(metadata.is_file().then_some(Object { path, size: metadata.len(), modified }))
+        Ok((metadata.is_file() || metadata.is_symlink()).then_some(Object { path, size: metadata.len(), modified }))
     }
 }
 

@@ -128,8 +128,13 @@ impl Location {
     /// The objects in `folder` and its subfolders, in no order. Other programs may have given some of them paths that
     /// all other calls refuse, such as `a//b`.
     pub fn list(&self, folder: &str) -> BoxStream<'static, Result<Object>> {
+        self.list_through_links(folder, 0)
+    }
+
+    /// Like [`Self::list`], but follows the symbolic links to folders in the first `depth` levels below `folder`.
+    pub fn list_through_links(&self, folder: &str, depth: usize) -> BoxStream<'static, Result<Object>> {
         let objects = match self.folder_key(folder) {
-            Ok(key) => self.backend.list(key),
+            Ok(key) => self.backend.list(key, depth),
             Err(error) => return stream::iter([Err(error)]).boxed(),
         };
         let prefix = self.prefix.clone();

@@ -114,7 +114,8 @@ async fn no_path_leaves_a_directory() {
         assert!(matches!(location.put(path, Bytes::new()).await, Err(Error::Invalid(_))), "{path}");
         assert!(matches!(location.delete(path).await, Err(Error::Invalid(_))), "{path}");
     }
-    assert!(paths(&location, "").await.is_empty());
+    assert_eq!(paths(&location, "").await, ["file"]);
+    assert!(matches!(location.list_through_links("", 1).try_collect::<Vec<_>>().await, Err(Error::Invalid(_))));
 }
 
 #[test]

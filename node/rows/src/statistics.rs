@@ -51,9 +51,17 @@ fn range(statistics: &Statistics, kind: &DataType) -> Option<[Option<Value>; 2]>
         Statistics::Int64(it) if kind.is_unsigned_integer() => {
             numbers([it.min_opt(), it.max_opt()].map(|end| Some(end?.cast_unsigned().into())))
         }
+        Statistics::FixedLenByteArray(it) if matches!(kind, DataType::Decimal128(..=18, _)) => {
+            numbers([it.min_opt(), it.max_opt()].map(|end| signed_big_endian(end?.data())))
+        }
         Statistics::ByteArray(it) if matches!(kind, DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View) => {
             Some([it.min_opt(), it.max_opt()].map(|end| Some(Value::Text(end?.as_utf8().ok()?.to_owned()))))
         }
         _ => None,
     }
+}
+
+fn signed_big_endian(bytes: &[u8]) -> Option<i128> {
+    let (first, rest) = bytes.split_first().filter(|_| bytes.len() <= size_of::<i128>())?;
+    Some(rest.iter().fold(first.cast_signed().into(), |number: i128, byte| number << 8 | i128::from(*byte)))
 }

@@ -2,6 +2,7 @@
 
 mod bucket;
 mod judged;
+mod paths;
 mod sets;
 
 use std::fs;

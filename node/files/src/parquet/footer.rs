@@ -6,7 +6,8 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, TimeUnit};
 use bytes::Bytes;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions};
-use parquet::file::metadata::{ParquetMetaDataReader, RowGroupMetaData};
+use parquet::basic::Type;
+use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaDataReader, RowGroupMetaData};
 use parquet::schema::types::SchemaDescPtr;
 use raftduck_duckdb::{MAX_RANGE_BYTES, PendingRange, RemoteFiles, parquet_batch_rows, parquet_metadata};
 use raftduck_model::bounds::{Bounds, Value};
@@ -128,10 +129,18 @@ impl Footer {
         groups.filter(|(_, group)| group.num_rows() != 0 && is_needed(group)).map(|(number, _)| number).collect()
     }
 
+    /// Arrow before version 4, and ClickHouse until 2025, compared the bytes of decimals in a wrong order.
+    fn has_sound_statistics(&self, chunk: &ColumnChunkMetaData) -> bool {
+        let writer = self.reader.metadata().file_metadata().created_by().unwrap_or_default();
+        chunk.column_type() != Type::FIXED_LEN_BYTE_ARRAY
+            || ["parquet-cpp-arrow ", "parquet-mr "].iter().any(|sound| writer.starts_with(sound))
+    }
+
     /// Those of a column that is read as `kind`.
     fn bounds(&self, group: &RowGroupMetaData, root: usize, leaf: usize, kind: &ColumnType) -> Option<Bounds> {
         let stored = self.reader.schema().fields().get(root)?.data_type();
-        let bounds = statistics::bounds(group.columns().get(leaf)?, stored, group.num_rows().try_into().ok()?)?;
+        let chunk = group.columns().get(leaf).filter(|chunk| self.has_sound_statistics(chunk))?;
+        let bounds = statistics::bounds(chunk, stored, group.num_rows().try_into().ok()?)?;
         let (times, per) = match (stored, arrow_schema::data_type(kind)) {
             (DataType::Timestamp(from, _), DataType::Timestamp(to, _)) => (per_second(to), per_second(*from)),
             (stored, read) if *stored == read || stored.is_integer() && read.is_integer() => return Some(bounds),

@@ -183,7 +183,7 @@ fn constant(value: &Expr) -> Option<Value> {
     let text = |value: &Expr| constant(value)?.as_str().map(str::to_owned);
     let call = match &value.kind {
         ExprKind::Constant(constant) if constant.literal.kind != LiteralKind::Null => {
-            return Some(constant.literal.text.as_str().into());
+            return Some(value.number().map_or_else(|| constant.literal.text.clone(), |it| it.to_string()).into());
         }
         // A typed parameter of a macro.
         ExprKind::Cast(cast) if cast.to.as_type()?.name.eq_ignore_ascii_case("VARCHAR") => {

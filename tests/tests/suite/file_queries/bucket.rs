@@ -1,8 +1,13 @@
 //! What a query fetches from a bucket, and what it does if that changes or fails.
 
 use std::fs;
+use std::sync::Arc;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use parquet::data_type::FixedLenByteArrayType;
+use parquet::file::properties::WriterProperties;
+use parquet::file::writer::SerializedFileWriter;
+use parquet::schema::parser::parse_message_type;
 use raftduck_tests::content::rows;
 use raftduck_wire::http::{SqlRequest, media};
 use serde_json::json;
@@ -45,6 +50,35 @@ async fn only_the_needed_files_row_groups_and_columns_are_fetched() -> Result<()
     assert_eq!(rows(&lake.admin, count).await?, json!([[20480]]));
     mock.state.lock().faults = vec![Fault::Error(403, "AccessDenied"); 9];
     fails(&lake.admin, count, "AccessDenied").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn decimals_that_are_stored_as_bytes_skip_row_groups_if_their_writer_sorts_them_right() -> Result<()> {
+    let mock = Mock::start().await?;
+    let lake = Lake::start(&[&mock.location]).await?;
+    let schema = Arc::new(parse_message_type("message m { required fixed_len_byte_array(6) d (DECIMAL(12, 2)); }")?);
+    for (writer, skips) in [("parquet-cpp-arrow version 21.0.0", true), ("parquet-cpp version 1.5.1-SNAPSHOT", false)] {
+        let properties = WriterProperties::builder().set_created_by(writer.to_owned()).build();
+        let mut file = SerializedFileWriter::new(Vec::new(), Arc::clone(&schema), Arc::new(properties))?;
+        for first in (-50_000..50_000_i64).step_by(5_000) {
+            let values = Vec::from_iter((first..first + 5_000).map(|cents| cents.to_be_bytes()[2..].to_vec().into()));
+            let mut group = file.next_row_group()?;
+            let mut column = group.next_column()?.context("no column")?;
+            column.typed::<FixedLenByteArrayType>().write_batch(&values, None, None)?;
+            column.close()?;
+            group.close()?;
+        }
+        let bytes = file.into_inner()?;
+        let size = bytes.len();
+        mock.state.lock().objects.insert("cents.parquet".to_owned(), bytes);
+        for (condition, count) in [("d = -1.25", 1), ("d BETWEEN -0.01 AND 1.28", 130), ("d < -499.9", 10)] {
+            mock.state.lock().served_bytes = 0;
+            let sql = format!("SELECT count(*) FROM 'b/cents.parquet' WHERE {condition}");
+            assert_eq!(rows(&lake.admin, &sql).await?, json!([[count]]), "{sql}");
+            assert_eq!(mock.state.lock().served_bytes < size / 4, skips, "{writer}: {sql}");
+        }
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -31,6 +31,14 @@ impl<'a> Selection<'a> {
         Ok(Self { folder: fixed.rsplit_once('/').unwrap_or_default().0, pattern: Some(pattern) })
     }
 
+    /// As in a shell, `*` also stands for a symbolic link to a folder, and `**` does not.
+    fn list(&self, location: &Location) -> BoxStream<'static, Result<Object, Error>> {
+        let below = self.pattern.as_ref().and_then(|pattern| pattern.as_str().strip_prefix(self.folder));
+        let (folders, _) = below.and_then(|below| below.rsplit_once('/')).unwrap_or_default();
+        let levels = folders.split('/').filter(|name| !name.is_empty()).take_while(|name| *name != "**");
+        location.list_through_links(self.folder, levels.count())
+    }
+
     fn has(&self, Object { path, size, .. }: &Object) -> bool {
         let options = MatchOptions { require_literal_separator: true, ..MatchOptions::new() };
         let is_match = self.pattern.as_ref().is_none_or(|pattern| pattern.matches_with(path, options));
@@ -45,10 +53,11 @@ pub fn files_below<'a>(
     path: &'a str,
 ) -> Result<BoxStream<'a, Result<Object, Error>>, StatementError> {
     let selection = Selection::of(path)?;
-    Ok(Box::pin(location.list(selection.folder).try_filter(move |object| ready(selection.has(object)))))
+    Ok(Box::pin(selection.list(location).try_filter(move |object| ready(selection.has(object)))))
 }
 
 /// The file of a name, the files below the folder of that name, or those that match it as a glob.
+#[derive(Default)]
 pub struct Listing {
     /// Their paths and sizes. They are sorted, since a retry needs its rows in the same order.
     pub files: Vec<(String, u64)>,
@@ -61,17 +70,14 @@ pub struct Listing {
 impl Listing {
     /// Fails if there are no such files, or if they belong to a table of a lakehouse.
     pub async fn of(location: &Location, path: &str) -> Result<Self, StatementError> {
-        let mut found = Self { files: Vec::new(), listed_length: None, suspects: BTreeSet::new() };
-        if !(path.contains(WILDCARDS) || path.is_empty() || path.ends_with('/')) {
-            match location.size(path).await {
-                Ok(size) => return Ok(Self { files: vec![(path.to_owned(), size)], ..found }),
-                Err(Error::NotFound(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
+        if !path.contains(WILDCARDS)
+            && let Some(found) = Self::of_file(location, path).await?
+        {
+            return Ok(found);
         }
         let selection = Selection::of(path)?;
-        let mut objects = location.list(selection.folder);
-        found.listed_length = Some(selection.folder.len());
+        let (mut objects, listed_length) = (selection.list(location), Some(selection.folder.len()));
+        let mut found = Self { listed_length, ..Self::default() };
         while let Some(object) = objects.try_next().await? {
             found.note_suspects(&object.path);
             if selection.has(&object) {
@@ -83,12 +89,25 @@ impl Listing {
             }
         }
         if found.files.is_empty() {
-            return Err(StatementError::Request(format!("no file matches {path:?} in {location}")));
+            // As in DuckDB, a glob without matches may be a name, such as `report[2].csv`.
+            let named = if selection.pattern.is_some() { Self::of_file(location, path).await? } else { None };
+            return named.ok_or_else(|| StatementError::Request(format!("no file matches {path:?} in {location}")));
         }
         found.files.sort_unstable();
         let checked = refuse_folders(location, found.doubtful(table_folders(found.paths())));
         checked.await?;
         Ok(found)
+    }
+
+    async fn of_file(location: &Location, path: &str) -> Result<Option<Self>, StatementError> {
+        if path.is_empty() || path.ends_with('/') {
+            return Ok(None);
+        }
+        match location.size(path).await {
+            Ok(size) => Ok(Some(Self { files: vec![(path.to_owned(), size)], ..Self::default() })),
+            Err(Error::NotFound(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Fails if one of the files belongs to a backup, or has moved rows.
