@@ -1,12 +1,15 @@
-//! Measures a table that is five times as large as its worker's volume, and moved rows beside local ones.
+//! Measures a table that is five times as large as its worker's volume, moved rows beside local ones, and a small query
+//! beside moves and scans.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use futures::{FutureExt, TryFutureExt};
 use raftduck_wire::client::Client;
 use raftduck_wire::http::{OperationKind, OperationRequest, SqlRequest};
 use serde_json::Value;
+use tokio::time::sleep;
 
 use super::{Large, Moved, execute, settle_within};
 use crate::cluster::{Cluster, ClusterConfig, Role};
@@ -21,6 +24,7 @@ const HURRY: &str = "SET (move_after = '47 hours')";
 const PATIENCE: Duration = Duration::from_secs(900);
 const EVENTS: u64 = 20_000_000;
 const RUNS: usize = 21;
+const PROBE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Prints its figures. Fails if a result is wrong.
 pub async fn measure(minio: &Path, volume_bytes: u64) -> Result<()> {
@@ -100,7 +104,7 @@ async fn compare_speeds(config: ClusterConfig) -> Result<()> {
         }
     }
     execute(&client, &format!("ALTER TABLE moved {HURRY}")).await?;
-    let stored = settle_most(&client).await?;
+    let stored = settle_most(&client, "moved").await?;
     execute(&client, "VACUUM").await?;
     let fetched = async || {
         let metrics = Metrics::of(&cluster.worker_addresses()[0]).await?;
@@ -138,12 +142,47 @@ async fn compare_speeds(config: ClusterConfig) -> Result<()> {
             100.0 * share
         );
     }
+    probe_beside_heavy_work(&client, &format!("{pages} GROUP BY 1")).await
+}
+
+/// Ends with the rows of `kept` moved too.
+async fn probe_beside_heavy_work(client: &Client, scan: &str) -> Result<()> {
+    execute(client, "CREATE TABLE small AS FROM range(1000) r(n)").await?;
+    query(client, "COPY (FROM kept) TO 'cold/events.parquet'").await?;
+    let scans = async |table: &str| {
+        for _ in 0..RUNS {
+            query(client, &scan.replace("$t", table)).await?;
+        }
+        Ok(())
+    };
+    probe_beside(client, "scans of kept rows", scans("kept")).await?;
+    probe_beside(client, "scans of moved rows", scans("moved")).await?;
+    probe_beside(client, "scans of a file", scans("'cold/events.parquet'")).await?;
+    probe_beside(client, "nothing", sleep(Duration::from_secs(3)).map(Ok)).await?;
+    execute(client, &format!("ALTER TABLE kept SET ({MOVE})")).await?;
+    probe_beside(client, "a move", settle_most(client, "kept").map_ok(drop)).await
+}
+
+async fn probe_beside(client: &Client, name: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
+    let (mut times, began) = (Vec::new(), Instant::now());
+    let probes = async {
+        loop {
+            let began = Instant::now();
+            query(client, "SELECT sum(n) FROM small").await?;
+            times.push(began.elapsed());
+            sleep(PROBE_PAUSE).await;
+        }
+    };
+    tokio::select! { ended = work => ended, failed = probes => failed }?;
+    let slowest = times.iter().max().copied().context("no query has ended")?;
+    println!("a small query beside {name} ({:.1?}): {:.1?}, at most {slowest:.1?}", began.elapsed(), median(times));
     Ok(())
 }
 
 /// Returns the bytes of the files. Rows keep getting old, so some are always pending.
-async fn settle_most(client: &Client) -> Result<u64> {
-    let sql = format!("SELECT bytes::DOUBLE FROM raftduck.moved_rows WHERE pending_rows < {}", EVENTS / 1_000);
+async fn settle_most(client: &Client, table: &str) -> Result<u64> {
+    let is_done = format!("rows > {} AND pending_rows < {}", EVENTS / 2, EVENTS / 1_000);
+    let sql = format!("SELECT bytes::DOUBLE FROM raftduck.moved_rows WHERE table_name = '{table}' AND {is_done}");
     let bytes = async || query(client, &sql).await.ok()?[0][0].as_f64();
     Ok(crate::wait::until("rows have moved", PATIENCE, bytes).await? as u64)
 }
