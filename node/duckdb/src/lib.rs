@@ -15,6 +15,7 @@ mod fair_queue;
 pub mod fault;
 pub mod given;
 pub mod hooks;
+pub mod in_utc;
 pub mod insert;
 pub mod instance;
 pub mod lanes;

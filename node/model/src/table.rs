@@ -15,12 +15,14 @@ mod constraint;
 mod conversion;
 mod history;
 pub mod point;
+mod time_zone;
 mod widening;
 
 pub use constraint::{Constraint, ConstraintKind, ForeignKey, Index, IndexKey};
 pub use conversion::Projection;
 pub(crate) use history::Retained;
 pub use history::{ColumnChange, Conversion, History, PendingChange};
+pub use time_zone::{IN_UTC, QueryZone, may_depend_on_zone};
 
 /// One version of a table's definition. Its name, options and comments change without a new version.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 mod buckets;
 mod fixture;
 mod newest;
+mod time_zones;
 
 use std::fs;
 use std::path::Path;

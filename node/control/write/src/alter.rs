@@ -9,7 +9,7 @@ use raftduck_duckdb::cast_sql;
 use raftduck_model::catalog::{CatalogOp, ObjectKind, ObjectName, QualifiedName, TableChange};
 use raftduck_model::ident::quote;
 use raftduck_model::meta::{Meta, MetaCommand, MetaError};
-use raftduck_model::table::{ColumnChange, Conversion};
+use raftduck_model::table::{ColumnChange, Conversion, may_depend_on_zone};
 use raftduck_model::table_options::OptionChanges;
 use raftduck_model::{Column, ColumnType, Feature, Table};
 use raftduck_query::{Execution, StatementError};
@@ -244,7 +244,7 @@ async fn column_change(
                 Some(kind) => parse_type(work, column, kind).await?,
                 None => parse_type(work, column, &type_of(work, table, &value).await?).await?,
             };
-            if work.asked.call.settings.time_zone() != "UTC" && may_depend_on_zone(table, &value, &kind) {
+            if work.asked.call.settings.time_zone() != "UTC" && may_depend_on_zone(&table.columns, &value, &kind) {
                 let advice =
                     "run SET TimeZone = 'UTC' first, and name the zone, as in USING c AT TIME ZONE 'Europe/Berlin'";
                 return Err(StatementError::refused("a change of type converts times only in UTC", advice));
@@ -259,19 +259,6 @@ async fn column_change(
             }
         }
     }))
-}
-
-/// Whether a TIMESTAMPTZ may occur while `value` is computed and cast to `kind`.
-fn may_depend_on_zone(table: &Table, value: &str, kind: &ColumnType) -> bool {
-    const WORDS: [&str; 7] =
-        ["zone", "timezone", "timetz", "timestamptz", "timestamptz_ns", "make_timestamptz", "to_timestamp"];
-    let is_zoned = |kind: &ColumnType| kind.to_string().contains("WITH TIME ZONE");
-    let names_zoned = |name: String| match table.column(&name) {
-        Some((_, column)) if is_zoned(&column.kind) => true,
-        _ => WORDS.iter().any(|word| name.eq_ignore_ascii_case(word)),
-    };
-    let reads_offset = value.contains("%z") || value.contains("%Z") || value.contains("WITH TIME ZONE");
-    is_zoned(kind) || reads_offset || tokens(value).iter().filter_map(|token| token.name()).any(names_zoned)
 }
 
 /// Has DuckDB parse a column's definition.

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use raftduck_duckdb::{Scratch, in_time_zone};
+use raftduck_formats::render;
 use raftduck_model::access::Privileges;
 use raftduck_model::catalog::{CatalogOp, Definition, Domain, ObjectKind, ObjectName, QualifiedName, Sequence};
 use raftduck_model::column::TypeError;
-use raftduck_model::ident::quote;
+use raftduck_model::ident::{literal, quote};
 use raftduck_model::meta::{Meta, MetaError};
-use raftduck_model::table::{ColumnChange, Declared};
+use raftduck_model::table::{ColumnChange, Declared, may_depend_on_zone};
 use raftduck_model::{Column, ColumnType, Distribution, Feature, Table, limits};
+use raftduck_query::error::internal;
 use raftduck_query::prepare::checked;
 use raftduck_query::{Execution, StatementError, sequences};
 use raftduck_sql::dump::columns_like;
@@ -161,6 +164,11 @@ async fn build(
     let table = work.scratch(move |scratch| scratch.read_definition(&sql)).await??;
     let mut table = Table { schema: name.schema.clone(), name: name.name.clone(), ..table };
     check_expressions(work, &table).await?;
+    for Column { default, kind, .. } in &mut table.columns {
+        if let Some(default) = default.as_mut().filter(|default| may_depend_on_zone(&[], default, kind)) {
+            *default = zone_independent(work, default, kind).await?;
+        }
+    }
     // Rows may be written under another search path.
     for sql in table.columns.iter_mut().filter_map(|column| column.default_expression.as_mut()) {
         let mut calls = Vec::new();
@@ -187,6 +195,21 @@ async fn build(
         }
     }
     Ok((table, ops))
+}
+
+/// A literal for the value that a constant has in the session's time zone, as PostgreSQL stores it.
+async fn zone_independent(work: Execution<'_>, constant: &str, kind: &ColumnType) -> Result<String, StatementError> {
+    let (mut constant, kind) = (constant.to_owned(), kind.clone());
+    let zone = work.asked.call.settings.time_zone().to_owned();
+    let evaluate = move |scratch: &Scratch| {
+        for zone in [zone.as_str(), "UTC"] {
+            let sql = format!("SELECT CAST(CAST(({constant}\n) AS {kind}) AS VARCHAR)");
+            let texts = render::texts(&scratch.evaluate_values(&in_time_zone(&sql, zone))?).map_err(internal)?;
+            constant = literal(&texts.concat());
+        }
+        Ok::<_, StatementError>(constant)
+    };
+    work.scratch(evaluate).await?
 }
 
 /// Refuses a change after which the table's expressions could not be evaluated, or would not hold for the stored rows.

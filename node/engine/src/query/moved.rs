@@ -8,7 +8,7 @@ use std::sync::Arc;
 use raftduck_duckdb::source_scan::{Source, SourceScan};
 use raftduck_duckdb::{Fault, QueryError, ScanStats};
 use raftduck_model::bounds::{Bounds, Value};
-use raftduck_model::table::Projection;
+use raftduck_model::table::{Projection, QueryZone};
 use raftduck_model::tier::{ROWID, Slice, Slices};
 use raftduck_model::{Column, ColumnType, PartitionId, SchemaVersion, Table};
 use raftduck_tier::{Files, HeldSlice, Layout};
@@ -69,7 +69,12 @@ pub(crate) struct MovedRows {
 
 impl MovedRows {
     /// Slices whose deletion the `snapshot` does not see count as live. Without one, it sees all.
-    pub(super) fn new(view: &MovedView, snapshot: Option<&Visibility>, reader: &Arc<Reader>) -> Result<Self, Fault> {
+    pub(super) fn new(
+        view: &MovedView,
+        snapshot: Option<&Visibility>,
+        zone: QueryZone,
+        reader: &Arc<Reader>,
+    ) -> Result<Self, Fault> {
         let MovedView { physical, slices, files } = view;
         let mut groups = BTreeMap::<(bool, SchemaVersion), Vec<HeldSlice>>::new();
         for (part, slices) in slices {
@@ -84,13 +89,12 @@ impl MovedRows {
         for ((is_deleted, version), slices) in groups {
             let stored = physical.at(version);
             let layout = Arc::new(Layout::new(&stored).map_err(|error| Fault::Statement(error.to_string()))?);
-            let (files, reader, needs_utc) =
-                (files.clone(), Arc::clone(reader), physical.converts_times_since(version));
-            let source = Arc::new(VersionSource { files, layout: Arc::clone(&layout), slices, reader, needs_utc });
+            let (files, reader) = (files.clone(), Arc::clone(reader));
+            let source = Arc::new(VersionSource { files, layout: Arc::clone(&layout), slices, reader });
             let scan = SourceScan::new(Arc::clone(&layout.scanned), Arc::clone(&source) as _)?;
             let from = Scan::of(format!("({})", scan.select(&scanned(&stored)))).filter_all(newest(&stored, &source));
-            let Projection { values, from } =
-                physical.convert(version, conversion::stored_rows(&stored, from.to_string()), &HIDDEN_COLUMNS);
+            let read = conversion::stored_rows(&stored, from.to_string());
+            let Projection { values, from } = physical.convert_in(zone, version, read, &HIDDEN_COLUMNS);
             let values = values.iter().enumerate();
             let values = values.map(|(place, value)| format!("{value} AS {}, ", physical_column(physical, place)));
             let select = format!(

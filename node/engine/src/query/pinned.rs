@@ -119,7 +119,7 @@ fn pin(
     drop(between_commits);
     query.reads_on(&connection);
     let reader = Arc::<Reader>::default();
-    reader.set(query, "");
+    reader.set(query);
     let moved = views.moved_rows(&reader)?.into();
 
     // Later commits can only add tables to these.

@@ -145,7 +145,7 @@ impl QuerySession {
             self.given.clone_from(given);
         }
         self.set(settings)?;
-        self.reader.set(query, &spec.sql);
+        self.reader.set(query);
         self.zone.follow(&self.connection, &spec.sql)?;
         Ok(self)
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use duckdb::Connection;
 use raftduck_duckdb::Fault;
 use raftduck_duckdb::sql::quoted;
-use raftduck_model::table::{HIDDEN_COLUMNS, Projection};
+use raftduck_model::table::{HIDDEN_COLUMNS, Projection, QueryZone};
 use raftduck_model::time_travel::CHANGE_COLUMNS;
 use raftduck_model::{Column, PartitionId, SchemaVersion, Table};
 
@@ -64,11 +64,16 @@ pub(crate) fn create(connection: &Connection, table: &Table, select: &str) -> Re
 /// The physical table may be older than the definition, or not exist: no log of this store has named this version yet.
 /// The view then converts its rows. If the definition ends in hidden columns or those of changes, the view has them too.
 pub(crate) fn select(table: &Table, stored: Option<(SchemaVersion, Scan)>) -> String {
-    select_with(table, stored, &[])
+    select_with(table, stored, QueryZone::Utc, &[])
 }
 
-/// The same with further items, for a physical table whose rows need no conversion.
-pub(super) fn select_with(table: &Table, stored: Option<(SchemaVersion, Scan)>, items: &[String]) -> String {
+/// The same in any zone. Further items are only for a physical table whose rows need no conversion.
+pub(super) fn select_with(
+    table: &Table,
+    stored: Option<(SchemaVersion, Scan)>,
+    zone: QueryZone,
+    items: &[String],
+) -> String {
     let (values, from) = match stored {
         Some((stored, relation)) => {
             let (mut visible, mut carried) = (table.clone(), HIDDEN_COLUMNS.to_vec());
@@ -76,7 +81,7 @@ pub(super) fn select_with(table: &Table, stored: Option<(SchemaVersion, Scan)>, 
             let hidden = visible.columns.extract_if(.., |column| carried.contains(&column.name.as_str()));
             let hidden: Vec<String> = hidden.map(|column| column.name).collect();
             let rows = conversion::stored_rows(&visible.at(stored), relation.to_string());
-            let Projection { values, from } = visible.convert(stored, rows, &carried);
+            let Projection { values, from } = visible.convert_in(zone, stored, rows, &carried);
             ([values, hidden].concat(), format!("FROM {from}"))
         }
         None => {

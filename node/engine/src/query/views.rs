@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftduck_duckdb::Fault;
+use raftduck_duckdb::time_zone::zone_of;
+use raftduck_model::table::QueryZone;
 use raftduck_model::{LogIndex, PartitionId, SchemaVersion, Table};
 use raftduck_txn::Visibility;
 
@@ -33,6 +35,7 @@ pub(crate) struct TableView {
     pub table: Table,
     /// The version of the physical table, or `None` if the store does not have it.
     pub stored: Option<SchemaVersion>,
+    zone: QueryZone,
     pub rows: TableRows,
     pub filter: Option<Filter>,
     /// For a table of changes.
@@ -79,7 +82,7 @@ impl Views {
 
     /// Those of each table.
     pub(super) fn moved_rows(&self, reader: &Arc<Reader>) -> Result<Vec<MovedRows>, Fault> {
-        let of = |view: &TableView| Some(MovedRows::new(view.moved.as_ref()?, view.snapshot(), reader));
+        let of = |view: &TableView| Some(MovedRows::new(view.moved.as_ref()?, view.snapshot(), view.zone, reader));
         self.tables.iter().map(|view| of(view).unwrap_or_else(|| Ok(MovedRows::default()))).collect()
     }
 }
@@ -93,6 +96,7 @@ impl TableView {
         let mut view = Self {
             table: table.clone(),
             stored: shared.schemas.stored_version(table.id),
+            zone: if zone_of(&spec.sql).is_none_or(|zone| zone == "UTC") { QueryZone::Utc } else { QueryZone::Other },
             rows: shared.table_rows(table.id, Arc::clone(parts)),
             filter,
             changes,
@@ -146,7 +150,8 @@ impl TableView {
     ) -> String {
         let stored = self.expressions.as_ref().and_then(|it| it.stored.as_ref());
         let lacks_values = stored.map(|stored| format!("{} IS NULL", stored.newest));
-        let mut select = view::select(&self.table, self.scan_where(shown, elsewhere, indexed, lacks_values));
+        let rows = self.scan_where(shown, elsewhere, indexed, lacks_values);
+        let mut select = view::select_with(&self.table, rows, self.zone, &[]);
         if let Some(rows) = unapplied {
             select = format!("{select} UNION ALL {}", rows.scan.select(&self.table));
         }
@@ -157,7 +162,7 @@ impl TableView {
         if let Some((stored, version)) = stored.zip(self.stored) {
             let live = self.live(shown, indexed, Some(format!("{} IS NOT NULL", stored.newest)), None);
             let live = live.filter_all(self.filter.as_ref().map(|filter| &filter.live));
-            let first = view::select_with(&self.table, Some((version, live)), &stored.values);
+            let first = view::select_with(&self.table, Some((version, live)), self.zone, &stored.values);
             select = format!("{first} UNION ALL {select}");
         }
         select

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::{fs, io, thread};
 
 use duckdb::Connection;
+use raftduck_duckdb::in_utc;
 use raftduck_duckdb::instance::{self, InstanceLimits};
 use raftduck_duckdb::nice::{self, Priority};
 use raftduck_duckdb::{Fault, resources};
@@ -159,6 +160,7 @@ pub(crate) fn open_file(file: &Path, options: &StoreOptions) -> Result<OpenedFil
 
 fn read_file(file: &Path, options: &StoreOptions) -> Result<OpenedFile, Fault> {
     let connection = open_instance(options)?;
+    in_utc::register(&connection)?;
     // DuckDB skips a CHECKPOINT if it counts no commits since the last one. While a checkpoint is written, it counts
     // new commits, but then sets the count to 0 (`WALFinishCheckpoint` in its `storage_manager.cpp`). So no checkpoint
     // would contain these commits, and they would be purged from the log all the same.

@@ -34,7 +34,7 @@ struct Slot {
 }
 
 impl Table {
-    /// Converts `rows` of `version` to this version. The columns `carried` can still be selected afterwards.
+    /// Converts `rows` of `version` to this version, in UTC. The columns `carried` can still be selected afterwards.
     ///
     /// A value that does not convert becomes NULL. Only a row that was deleted before the change can have one, on a
     /// replica that has not applied the deletion yet.
@@ -53,20 +53,6 @@ impl Table {
         };
         // Queries ask this, and rewinding copies the table.
         self.is_revised_since(version) && self.rewind(version).1.iter().any(converts)
-    }
-
-    /// Whether converting rows of `version` may give other values in another time zone than UTC.
-    pub fn converts_times_since(&self, version: SchemaVersion) -> bool {
-        let is_zoned = |kind: &ColumnType| kind.contains(&|kind| *kind == ColumnType::TimestampTz);
-        let may_depend = |step: &Step| match step {
-            Step::Change { revision, after } => {
-                let before = &revision.before.kind;
-                revision.conversion.using().is_some()
-                    || *before != after.kind && (is_zoned(before) || is_zoned(&after.kind))
-            }
-            _ => false,
-        };
-        self.is_revised_since(version) && self.rewind(version).1.iter().any(may_depend)
     }
 
     /// A SELECT that fails if one of the `rows` of `version` is no valid row of this version. None if all must be.

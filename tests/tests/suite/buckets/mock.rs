@@ -29,6 +29,7 @@ pub(crate) struct State {
     pub needs_checksums: bool,
     /// No object can be replaced or deleted.
     pub is_write_once: bool,
+    pub is_read_only: bool,
     /// Each request meets these before it succeeds.
     pub faults: Vec<Fault>,
     /// How long each GET takes.
@@ -134,7 +135,7 @@ impl State {
                 response
             }
             "PUT" if has_checksum != self.needs_checksums => error(400, "InvalidRequest"),
-            _ if exists && self.is_write_once => error(403, "AccessDenied"),
+            _ if self.is_read_only || exists && self.is_write_once => error(403, "AccessDenied"),
             "PUT" if exists && headers.contains_key("if-none-match") => error(412, "PreconditionFailed"),
             "PUT" => {
                 match query.get("partNumber").and_then(|number| number.parse::<u32>().ok()) {

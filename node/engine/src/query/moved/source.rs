@@ -8,7 +8,6 @@ use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use raftduck_duckdb::running::Query;
 use raftduck_duckdb::source_scan::{Batches, Scan, Source};
-use raftduck_duckdb::time_zone::zone_of;
 use raftduck_model::bounds::{Bounds, Condition};
 use raftduck_tier::{Error, Files, HeldSlice, Layout, Request, RowGroup};
 use tokio::runtime::Handle;
@@ -19,13 +18,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A scan gets one thread for this many rows.
 const ROWS_PER_THREAD: u64 = 1 << 16;
 
-/// The query that a connection runs now, and whether its time zone is UTC.
+/// The query that a connection runs now.
 #[derive(Default)]
-pub(crate) struct Reader(Mutex<(Weak<Query>, bool)>);
+pub(crate) struct Reader(Mutex<Weak<Query>>);
 
 impl Reader {
-    pub(in crate::query) fn set(&self, query: &Arc<Query>, sql: &str) {
-        *self.0.lock() = (Arc::downgrade(query), zone_of(sql).is_none_or(|zone| zone == "UTC"));
+    pub(in crate::query) fn set(&self, query: &Arc<Query>) {
+        *self.0.lock() = Arc::downgrade(query);
     }
 }
 
@@ -34,8 +33,6 @@ pub(super) struct VersionSource {
     pub layout: Arc<Layout>,
     pub slices: Vec<HeldSlice>,
     pub reader: Arc<Reader>,
-    /// Whether the rows would be converted to other values in another time zone.
-    pub needs_utc: bool,
 }
 
 impl Source for VersionSource {
@@ -50,12 +47,7 @@ impl Source for VersionSource {
 
     fn scan(&self, columns: &[usize], condition: &Condition) -> Result<Arc<dyn Scan>, String> {
         let needed = self.slices.iter().filter(|held| condition.may_hold(|column| held.bounds(column)));
-        let (needed, (query, is_in_utc)) = (Vec::from_iter(needed.cloned()), self.reader.0.lock().clone());
-        if self.needs_utc && !is_in_utc && !needed.is_empty() {
-            return Err(failure(
-                "a change of type is still being made in their files, and until then they need the time zone UTC",
-            ));
-        }
+        let (needed, query) = (Vec::from_iter(needed.cloned()), self.reader.0.lock().clone());
         let files = self.files.as_ref().ok_or_else(|| failure("this process has no locations"))?;
         let (layout, threads) = (Arc::clone(&self.layout), rows_of(&needed).div_ceil(ROWS_PER_THREAD) as usize);
         let request = Request { layout, columns: columns.to_vec(), condition: condition.clone(), positions: None };
