@@ -67,8 +67,13 @@ pub(crate) fn constants(set: &FileSet) -> Result<Vec<Constant>, String> {
     }
     for (name, texts) in &partitions {
         let given = options.hive_types.iter().find(|given| given.name.eq_ignore_ascii_case(name));
-        let inferred = || if options.hive_as_text { ColumnType::Varchar } else { common_type(set, name, texts) };
-        constants.push(Constant::new(name, given.map_or_else(inferred, |given| given.kind.clone()), texts)?);
+        let of_kind = |kind| Constant::new(name, kind, texts);
+        constants.push(match given {
+            Some(given) => of_kind(given.kind.clone()),
+            None if options.hive_as_text => of_kind(ColumnType::Varchar),
+            // What only looks like a time, such as `2026-03-01T14-15`, stays text.
+            None => of_kind(common_type(set, name, texts)).or_else(|_| of_kind(ColumnType::Varchar)),
+        }?);
     }
     Ok(constants)
 }

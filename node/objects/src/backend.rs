@@ -27,6 +27,10 @@ pub struct Download {
     pub body: BoxStream<'static, Result<Bytes>>,
 }
 
+/// Whether a listing follows a symbolic link to a folder, by its level below the listed folder, from 0, and its name.
+/// Links can form cycles, so it has to refuse all beyond some level.
+pub type FollowsLink = Box<dyn Fn(usize, &str) -> bool + Send>;
+
 pub(crate) type Call<'a, T> = BoxFuture<'a, Result<T>>;
 
 pub(crate) trait Backend: Send + Sync {
@@ -35,7 +39,7 @@ pub(crate) trait Backend: Send + Sync {
     fn get(&self, key: String, range: Option<Range<u64>>) -> Call<'_, Download>;
     fn create(&self, key: String, bytes: Bytes) -> Call<'_, ()>;
     fn upload(&self, key: String) -> Call<'_, Box<dyn Writer>>;
-    fn list(&self, folder: String, link_depth: usize) -> BoxStream<'static, Result<Object>>;
+    fn list(&self, folder: String, follows: FollowsLink) -> BoxStream<'static, Result<Object>>;
     fn list_folders(&self, folder: String) -> Call<'_, Vec<String>>;
     fn delete(&self, key: String) -> Call<'_, ()>;
 }

@@ -16,7 +16,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload};
 use reqwest::StatusCode;
 
-use crate::backend::{Backend, Call, Download, Object, Writer};
+use crate::backend::{Backend, Call, Download, FollowsLink, Object, Writer};
 use crate::credentials::Secrets;
 use crate::error::{Error, Result};
 use crate::{listed_keys, path};
@@ -105,7 +105,7 @@ impl Backend for Bucket {
         Box::pin(async move { Ok(Box::new(Parts::new(self.clone(), parse(&key)?)) as Box<dyn Writer>) })
     }
 
-    fn list(&self, folder: String, _link_depth: usize) -> BoxStream<'static, Result<Object>> {
+    fn list(&self, folder: String, _: FollowsLink) -> BoxStream<'static, Result<Object>> {
         let listed = match parse(&folder) {
             Ok(folder) => self.store.list(Some(&folder)),
             Err(error) => return stream::iter([Err(error)]).boxed(),

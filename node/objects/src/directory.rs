@@ -13,7 +13,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use tempfile::TempPath;
 
-use crate::backend::{Backend, Call, Download, Object, Writer};
+use crate::backend::{Backend, Call, Download, FollowsLink, Object, Writer};
 use crate::error::{Error, Result};
 
 /// For network file systems that hang. Long enough to sync a large file.
@@ -123,10 +123,10 @@ impl Backend for Directory {
         self.run(move |directory| Ok(Box::new(directory.begin(&key)?) as Box<dyn Writer>))
     }
 
-    fn list(&self, folder: String, link_depth: usize) -> BoxStream<'static, Result<Object>> {
-        let link_depth = Path::new(&folder).iter().count() + link_depth;
+    fn list(&self, folder: String, follows: FollowsLink) -> BoxStream<'static, Result<Object>> {
+        let depth = Path::new(&folder).iter().count();
         let (directory, waiting) = (self.clone(), vec![folder.into()]);
-        let walk = Walk { directory, link_depth, waiting, folder: PathBuf::new(), entries: None };
+        let walk = Walk { directory, depth, follows, waiting, folder: PathBuf::new(), entries: None };
         let pages = stream::try_unfold(walk, |mut walk| {
             blocking(move || {
                 let page: Vec<_> = std::iter::from_fn(|| walk.advance().transpose()).take(PAGE_OBJECTS).collect();
@@ -188,8 +188,9 @@ impl Writer for PartialFile {
 /// A recursive listing.
 struct Walk {
     directory: Directory,
-    /// Symbolic links to folders can form cycles, so only those whose paths have at most so many parts are followed.
-    link_depth: usize,
+    /// The number of names in the path of the listed folder.
+    depth: usize,
+    follows: FollowsLink,
     /// Not text: the files in a folder whose name is not UTF-8 are listed too, so that reading them fails visibly.
     waiting: Vec<PathBuf>,
     folder: PathBuf,
@@ -216,7 +217,8 @@ impl Walk {
     fn visit(&mut self, entry: &fs::DirEntry) -> Result<Option<Object>> {
         let Some(name) = name_of(entry) else { return Ok(None) };
         let (path, kind) = (self.folder.join(entry.file_name()), entry.file_type()?);
-        if kind.is_dir() || kind.is_symlink() && path.iter().count() <= self.link_depth && entry.path().is_dir() {
+        let is_followed = || (self.follows)(self.folder.iter().count() - self.depth, &name) && entry.path().is_dir();
+        if kind.is_dir() || kind.is_symlink() && is_followed() {
             self.waiting.push(path);
             return Ok(None);
         }

@@ -18,7 +18,7 @@ mod setting;
 mod tests;
 mod transport;
 
-pub use backend::{Download, Object};
+pub use backend::{Download, FollowsLink, Object};
 pub use error::{Error, Result};
 pub use location::{Location, PinnedVersion, Upload};
 pub use locations::{Locations, Purpose};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 
-use crate::backend::{Backend, Download, Object, Writer};
+use crate::backend::{Backend, Download, FollowsLink, Object, Writer};
 use crate::directory::Directory;
 use crate::error::{Error, Result};
 use crate::path;
@@ -128,13 +128,13 @@ impl Location {
     /// The objects in `folder` and its subfolders, in no order. Other programs may have given some of them paths that
     /// all other calls refuse, such as `a//b`.
     pub fn list(&self, folder: &str) -> BoxStream<'static, Result<Object>> {
-        self.list_through_links(folder, 0)
+        self.list_through_links(folder, Box::new(|_, _| false))
     }
 
-    /// Like [`Self::list`], but follows the symbolic links to folders in the first `depth` levels below `folder`.
-    pub fn list_through_links(&self, folder: &str, depth: usize) -> BoxStream<'static, Result<Object>> {
+    /// Like [`Self::list`], but follows some symbolic links to folders.
+    pub fn list_through_links(&self, folder: &str, follows: FollowsLink) -> BoxStream<'static, Result<Object>> {
         let objects = match self.folder_key(folder) {
-            Ok(key) => self.backend.list(key, depth),
+            Ok(key) => self.backend.list(key, follows),
             Err(error) => return stream::iter([Err(error)]).boxed(),
         };
         let prefix = self.prefix.clone();

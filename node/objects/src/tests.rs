@@ -115,7 +115,8 @@ async fn no_path_leaves_a_directory() {
         assert!(matches!(location.delete(path).await, Err(Error::Invalid(_))), "{path}");
     }
     assert_eq!(paths(&location, "").await, ["file"]);
-    assert!(matches!(location.list_through_links("", 1).try_collect::<Vec<_>>().await, Err(Error::Invalid(_))));
+    let linked = location.list_through_links("", Box::new(|level, _| level == 0));
+    assert!(matches!(linked.try_collect::<Vec<_>>().await, Err(Error::Invalid(_))));
 }
 
 #[test]

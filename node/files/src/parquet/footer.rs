@@ -129,11 +129,14 @@ impl Footer {
         groups.filter(|(_, group)| group.num_rows() != 0 && is_needed(group)).map(|(number, _)| number).collect()
     }
 
-    /// Arrow before version 4, and ClickHouse until 2025, compared the bytes of decimals in a wrong order.
     fn has_sound_statistics(&self, chunk: &ColumnChunkMetaData) -> bool {
         let writer = self.reader.metadata().file_metadata().created_by().unwrap_or_default();
-        chunk.column_type() != Type::FIXED_LEN_BYTE_ARRAY
-            || ["parquet-cpp-arrow ", "parquet-mr "].iter().any(|sound| writer.starts_with(sound))
+        if chunk.column_type() == Type::FIXED_LEN_BYTE_ARRAY {
+            // Arrow before version 4, and ClickHouse until 2025, compared the bytes of decimals in a wrong order.
+            return writer.starts_with("parquet-cpp-arrow ") || writer.starts_with("parquet-mr ");
+        }
+        // It orders the values of pandas' categories as those are listed.
+        !(writer.starts_with("fastparquet") && chunk.dictionary_page_offset().is_some())
     }
 
     /// Those of a column that is read as `kind`.

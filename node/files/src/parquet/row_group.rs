@@ -12,6 +12,7 @@ use parquet::basic::LogicalType;
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::schema::types::Type;
 use raftduck_duckdb::source_scan::Batches;
+use raftduck_rows::values;
 
 use super::blocks::Blocks;
 use super::footer::Footer;
@@ -66,10 +67,16 @@ impl RowGroup {
         let reader = if roots.is_empty() { None } else { Some(selection.files.set.with_file(file, open)?) };
         let mut rows = Rows { reader, left: rows, batch_rows };
         Ok(Box::new(std::iter::from_fn(move || {
-            let next = || rows.next()?.map(|rows| selection.complete(file, &rows)).transpose();
+            let next = || rows.next()?.map(|rows| checked(selection.complete(file, &rows)?)).transpose();
             selection.files.set.with_file(file, next).transpose()
         })))
     }
+}
+
+/// Parquet can hold values that DuckDB cannot, such as a negative time of day.
+fn checked(rows: RecordBatch) -> Result<RecordBatch, Failure> {
+    values::check(&rows).map_err(|invalid| format!("a value of column {:?}: {}", invalid.column, invalid.what))?;
+    Ok(rows)
 }
 
 /// The crate would return the parts of its encoding.

@@ -23,6 +23,10 @@ async fn links_and_odd_names_are_read_as_by_duckdb() -> Result<()> {
         lake.judge(&format!("FROM {from}")).await?;
     }
     let outside = tempfile::tempdir()?;
+    for unrelated in [".venv", "docs"] {
+        symlink(outside.path(), lake.folder.join("t").join(unrelated))?;
+    }
+    lake.judge("FROM 'lake/t/day=*/*.parquet'").await?;
     std::fs::copy(lake.folder.join("1.parquet"), outside.path().join("a.parquet"))?;
     symlink(outside.path().join("a.parquet"), lake.folder.join("t/day=2/b.parquet"))?;
     symlink(outside.path(), lake.folder.join("archive/day=3"))?;
@@ -52,6 +56,10 @@ async fn times_in_directories_are_compared_as_times() -> Result<()> {
         for condition in [format!("day {operator} '2024-02-01'"), format!("ts {operator} '2026-03-01 12:00:00'")] {
             lake.judge(&format!("SELECT n, day, epoch(ts) FROM 'lake/t/*/*/*.parquet' WHERE {condition}")).await?;
         }
+    }
+    for (n, time) in (1..).zip(["141500Z", "020000", "14-15"]) {
+        lake.export("SELECT 1 AS n", &format!("runs{n}/run=2026-03-01T{time}/a.parquet"), "")?;
+        lake.judge(&format!("FROM 'lake/runs{n}/*/*.parquet'")).await?;
     }
     Ok(())
 }

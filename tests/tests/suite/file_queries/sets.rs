@@ -4,9 +4,10 @@ use std::fs::File;
 use std::sync::Arc;
 
 use anyhow::Result;
-use arrow::array::{ArrayRef, ListArray, NullArray, RecordBatch};
+use arrow::array::{ArrayRef, Int64Array, ListArray, NullArray, RecordBatch, Time64MicrosecondArray};
 use arrow::datatypes::{DataType, Field};
 use parquet::arrow::ArrowWriter;
+use parquet::file::properties::WriterProperties;
 use raftduck_tests::content::rows;
 use raftduck_wire::http::SqlRequest;
 use serde_json::{Value, json};
@@ -145,6 +146,26 @@ async fn no_value_of_parquet_is_changed_to_fit_the_first_file() -> Result<()> {
         }
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_fastparquet_writes_wrongly_changes_no_result() -> Result<()> {
+    let lake = Lake::start(&[]).await?;
+    let batch = RecordBatch::try_from_iter([
+        ("n", Arc::new(Int64Array::from(vec![111_111, 222_222, 333_333])) as ArrayRef),
+        ("duration", Arc::new(Time64MicrosecondArray::from(vec![0, -300_000_000, 1]))),
+    ])?;
+    let properties = WriterProperties::builder().set_created_by("fastparquet-python version 2024.11.0".to_owned());
+    let mut writer = ArrowWriter::try_new(Vec::new(), batch.schema(), Some(properties.build()))?;
+    writer.write(&batch)?;
+    let mut bytes = writer.into_inner()?;
+    // The maximum of a category is its last value. The dictionary comes first in the file, and the statistics later.
+    let places = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(&333_333_i64.to_le_bytes())));
+    places[1..].iter().for_each(|at| bytes[*at..*at + 8].copy_from_slice(&222_222_i64.to_le_bytes()));
+    lake.write("pandas.parquet", bytes)?;
+    let found = rows(&lake.admin, "SELECT n FROM 'lake/pandas.parquet' WHERE n > 300000");
+    assert_eq!(found.await?, json!([[333_333]]));
+    fails(&lake.admin, "SELECT duration FROM 'lake/pandas.parquet'", "not a time between").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

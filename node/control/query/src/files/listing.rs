@@ -31,12 +31,17 @@ impl<'a> Selection<'a> {
         Ok(Self { folder: fixed.rsplit_once('/').unwrap_or_default().0, pattern: Some(pattern) })
     }
 
-    /// As in a shell, `*` also stands for a symbolic link to a folder, and `**` does not.
+    /// The names in a glob before its first `**` also stand for symbolic links to folders.
     fn list(&self, location: &Location) -> BoxStream<'static, Result<Object, Error>> {
         let below = self.pattern.as_ref().and_then(|pattern| pattern.as_str().strip_prefix(self.folder));
         let (folders, _) = below.and_then(|below| below.rsplit_once('/')).unwrap_or_default();
         let levels = folders.split('/').filter(|name| !name.is_empty()).take_while(|name| *name != "**");
-        location.list_through_links(self.folder, levels.count())
+        let levels = Vec::from_iter(levels.map(|name| Pattern::new(name).ok()));
+        let follows = move |level: usize, name: &str| {
+            levels.get(level).and_then(Option::as_ref).is_some_and(|pattern| pattern.matches(name))
+                && !is_auxiliary(&format!("{name}/"))
+        };
+        location.list_through_links(self.folder, Box::new(follows))
     }
 
     fn has(&self, Object { path, size, .. }: &Object) -> bool {
