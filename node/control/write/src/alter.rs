@@ -83,7 +83,12 @@ async fn needs_lock(
         }
         (AlterAction::Drop { .. } | AlterAction::SetType { .. }, Some((position, _))) => {
             let change = column_change(work, &work.control.view().meta.clone(), table, name, action).await?;
-            change.is_some_and(|it| table.moves_rows(position, &it)) || !locked::dependents(table, position).is_empty()
+            let default = &table.columns[position].default;
+            let pins_default = matches!((&change, default), (Some(ColumnChange::SetType { kind, .. }), Some(default))
+                if may_depend_on_zone(&[], default, kind));
+            pins_default
+                || change.is_some_and(|it| table.moves_rows(position, &it))
+                || !locked::dependents(table, position).is_empty()
         }
         // An earlier attempt under the key may have done it in a transaction.
         (AlterAction::Add { .. } | AlterAction::Drop { .. }, _) => {

@@ -164,9 +164,9 @@ async fn build(
     let table = work.scratch(move |scratch| scratch.read_definition(&sql)).await??;
     let mut table = Table { schema: name.schema.clone(), name: name.name.clone(), ..table };
     check_expressions(work, &table).await?;
-    for Column { default, kind, .. } in &mut table.columns {
-        if let Some(default) = default.as_mut().filter(|default| may_depend_on_zone(&[], default, kind)) {
-            *default = zone_independent(work, default, kind).await?;
+    for column in &mut table.columns {
+        if let Some(default) = zone_independent_default(work, column).await? {
+            column.default = Some(default);
         }
     }
     // Rows may be written under another search path.
@@ -197,9 +197,14 @@ async fn build(
     Ok((table, ops))
 }
 
-/// A literal for the value that a constant has in the session's time zone, as PostgreSQL stores it.
-async fn zone_independent(work: Execution<'_>, constant: &str, kind: &ColumnType) -> Result<String, StatementError> {
-    let (mut constant, kind) = (constant.to_owned(), kind.clone());
+/// A literal for the value that a constant default has in the session's time zone, as PostgreSQL stores it. None if the
+/// zone does not matter.
+pub(crate) async fn zone_independent_default(
+    work: Execution<'_>,
+    Column { default, kind, .. }: &Column,
+) -> Result<Option<String>, StatementError> {
+    let zoned = default.clone().filter(|default| may_depend_on_zone(&[], default, kind));
+    let (Some(mut constant), kind) = (zoned, kind.clone()) else { return Ok(None) };
     let zone = work.asked.call.settings.time_zone().to_owned();
     let evaluate = move |scratch: &Scratch| {
         for zone in [zone.as_str(), "UTC"] {
@@ -207,7 +212,7 @@ async fn zone_independent(work: Execution<'_>, constant: &str, kind: &ColumnType
             let texts = render::texts(&scratch.evaluate_values(&in_time_zone(&sql, zone))?).map_err(internal)?;
             constant = literal(&texts.concat());
         }
-        Ok::<_, StatementError>(constant)
+        Ok::<_, StatementError>(Some(constant))
     };
     work.scratch(evaluate).await?
 }

@@ -11,7 +11,7 @@ use super::{Column, Table};
 use crate::column::ColumnType;
 use crate::ident::literal;
 use crate::ids::SchemaVersion;
-use crate::lexer::scan;
+use crate::lexer::{scan, tokens};
 
 /// A function of a store that takes a SELECT and a text, and returns the text that this computes in UTC. The SELECT reads
 /// the texts of many calls as `input(value)`, and has one row for each.
@@ -32,13 +32,10 @@ struct Lineage {
     depends_on_zone: bool,
 }
 
-/// Whether a TIMESTAMPTZ may occur while `value` is computed from these columns, and cast to `kind`.
+/// Whether a TIMESTAMPTZ is named while `value` is computed from these columns, and cast to `kind`.
 pub fn may_depend_on_zone(columns: &[Column], value: &str, kind: &ColumnType) -> bool {
-    #[rustfmt::skip]
-    const WORDS: [&str; 8] = [
-        "zone", "timezone", "timetz", "timestamptz", "timestamptz_ns", "make_timestamptz", "to_timestamp",
-        "uuid_extract_timestamp",
-    ];
+    const WORDS: [&str; 7] =
+        ["zone", "timezone", "timetz", "timestamptz", "timestamptz_ns", "make_timestamptz", "to_timestamp"];
     let names_zoned = |name: String| {
         columns.iter().any(|column| column.name.eq_ignore_ascii_case(&name) && is_zoned(&column.kind))
             || WORDS.iter().any(|word| name.eq_ignore_ascii_case(word))
@@ -87,20 +84,23 @@ impl Table {
         let (input, from) = if sources.is_empty() {
             ("''".to_owned(), "input".to_owned())
         } else {
-            let packed = fields(&|source| format!("f{source}: {}", values[source]));
-            let kinds = fields(&|source| format!("f{source} {}", old.columns[source].kind));
+            let kind = |source: usize| transported(&old.columns[source].kind);
+            let packed = fields(&|source| format!("f{source}: CAST({} AS {})", values[source], kind(source)));
+            let kinds = fields(&|source| format!("f{source} {}", kind(source)));
             (
                 format!("CAST({{{packed}}} AS VARCHAR)"),
                 format!("(SELECT unnest(CAST(value AS STRUCT({kinds}))) FROM input)"),
             )
         };
         let received = |(source, column): (usize, &Column)| {
-            if sources.contains(&source) { format!("f{source}") } else { format!("CAST(NULL AS {})", column.kind) }
+            let value = if sources.contains(&source) { format!("f{source}") } else { "NULL".to_owned() };
+            format!("CAST({value} AS {})", column.kind)
         };
         let rows = Projection { values: old.columns.iter().enumerate().map(received).collect(), from };
         let Projection { values, from } = self.convert(old.version, rows, &[]);
-        let select = format!("SELECT CAST({} AS VARCHAR) FROM {from}", values[place]);
-        format!("CAST({IN_UTC}({}, {input}) AS {})", literal(&select), self.columns[place].kind)
+        let (kind, returned) = (&self.columns[place].kind, transported(&self.columns[place].kind));
+        let select = format!("SELECT CAST(CAST({} AS {returned}) AS VARCHAR) FROM {from}", values[place]);
+        format!("CAST(CAST({IN_UTC}({}, {input}) AS {returned}) AS {kind})", literal(&select))
     }
 }
 
@@ -119,7 +119,7 @@ fn lineages(mut columns: Vec<Column>, steps: Vec<Step<'_>>) -> Vec<Lineage> {
             Step::Change { revision, after } => {
                 let (position, before) = (revision.position, &revision.before.kind);
                 if let Some(using) = revision.conversion.using() {
-                    let depends_on_zone = may_depend_on_zone(&columns, using, &after.kind);
+                    let depends_on_zone = calls_function(using) || may_depend_on_zone(&columns, using, &after.kind);
                     let mut lineage = Lineage { depends_on_zone, ..Lineage::default() };
                     for (_, read) in columns.iter().zip(&lineages).filter(|(column, _)| may_read(using, column)) {
                         lineage.sources.extend(&read.sources);
@@ -134,6 +134,20 @@ fn lineages(mut columns: Vec<Column>, steps: Vec<Step<'_>>) -> Vec<Lineage> {
         }
     }
     lineages
+}
+
+/// Any function may use the zone, even through an implicit cast of its argument.
+fn calls_function(expression: &str) -> bool {
+    tokens(expression).windows(2).any(|pair| {
+        matches!(pair, [name, next] if next.text == "(" && name.name().is_some() && !name.is_word("CAST") && !name.is_word("TRY_CAST"))
+    })
+}
+
+/// JSON and labels travel as plain texts: DuckDB's cast of a `JSON[]` to text and back would rewrite the documents.
+fn transported(kind: &ColumnType) -> ColumnType {
+    kind.transform(&|kind| {
+        if matches!(kind, ColumnType::Json | ColumnType::Enum(_)) { ColumnType::Varchar } else { kind }
+    })
 }
 
 /// `#1` names a column by its position.

@@ -11,19 +11,21 @@ use crate::buckets::mock::Mock;
 
 /// Some of the times are from before standard zones, whose offsets have seconds.
 const CREATE: &str = r#"CREATE OR REPLACE TABLE t (n BIGINT, ts DATE, z TIMESTAMPTZ, plain TIMESTAMP, "a 'text'" VARCHAR,
-        r STRUCT(times TIMESTAMPTZ[], label VARCHAR));
+        r STRUCT(times TIMESTAMPTZ[], label VARCHAR, docs JSON[]));
     INSERT INTO t SELECT n, if(n % 3 = 0, DATE '2999-01-01', DATE '2001-01-01'),
         if(n % 7 = 0, NULL, TIMESTAMPTZ '1800-01-01 23:00:00+00' + to_hours(n * 701)) AS z, z::TIMESTAMP AS plain,
-        plain::VARCHAR, {times: [z, NULL], label: ['NULL', ' ', '\''}', NULL][n % 4 + 1]} FROM range(4000) r(n)"#;
+        plain::VARCHAR, {times: [z, NULL], label: ['NULL', ' ', '\''}', NULL][n % 4 + 1],
+            docs: ['{"a":  0.12345678901234567890120}', NULL]::JSON[]} FROM range(4000) r(n)"#;
 const DIGEST: &str = "SELECT sum(hash(t))::VARCHAR FROM t";
-const CHANGES: [&[&str]; 8] = [
+const CHANGES: [&[&str]; 9] = [
     &["ADD added TIMESTAMPTZ DEFAULT '2020-01-01 00:00'", "ADD day DATE DEFAULT TIMESTAMPTZ '2020-01-01 12:00+00'"],
     &["ALTER z TYPE TIMESTAMP", "ALTER plain TYPE TIMESTAMPTZ"],
     &["ALTER z TYPE VARCHAR", "ALTER \"a 'text'\" TYPE TIMESTAMPTZ"],
-    &["ALTER r TYPE STRUCT(times DATE[], label VARCHAR)"],
+    &["ALTER r TYPE STRUCT(times DATE[], label VARCHAR, docs JSON[])"],
     &["ALTER plain TYPE BIGINT USING coalesce(hour(z), -n)", "DROP z"],
     &["ALTER z TYPE DATE", "RENAME z TO day", "ALTER plain TYPE BIGINT USING dayofyear(day) + n"],
     &["ADD added TIMESTAMPTZ DEFAULT '2020-01-01 00:00'", "ALTER plain TYPE VARCHAR USING added || r.label"],
+    &["ALTER plain TYPE DOUBLE USING epoch(time_bucket(INTERVAL 1 DAY, plain, if(n > 0, 'Europe/Berlin', 'UTC')))"],
     &["ALTER n TYPE DOUBLE USING n * 10"],
 ];
 

@@ -168,6 +168,10 @@ impl Locked<'_> {
         let column = changed.require_column(name)?.1;
         definition::note_lengths(self.work, declared.type_name.iter());
         let mut changes = vec![declaring(&Column { declared, ..column.clone() })];
+        if let literal @ Some(_) = definition::zone_independent_default(self.work, column).await? {
+            let change = ColumnChange::SetDefault { literal, expression: None };
+            changes.push(TableChange::AlterColumn { column: column.name.clone(), change });
+        }
         for old in dependents {
             let columns = old.positions(table).into_iter().map(|position| changed.column_id(position)).collect();
             let constraint = Constraint { columns, ..old };
