@@ -80,6 +80,11 @@ impl Dialect {
     }
 }
 
+/// Whether detection has decided to leave out some of the file's lines.
+pub(crate) fn skips_lines(options: &ReadOptions, file: &Detected) -> bool {
+    added(options, file).iter().any(|(name, _)| name != "missing" && SKIPS.contains(&name.as_str()))
+}
+
 /// The options that detection has added. The names of columns count only if it was open whether there is a header.
 fn added(options: &ReadOptions, file: &Detected) -> Vec<Setting> {
     let mut given = Vec::from_iter(options.pairs().into_iter().map(|(name, _)| name));

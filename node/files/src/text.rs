@@ -17,7 +17,7 @@ use raftduck_formats::{
 use raftduck_model::{Column, ColumnType, Table};
 
 use self::download::{Download, SAMPLE_BYTES};
-use crate::dialect::{Dialect, HEADER_ROWS, NOTATIONS};
+use crate::dialect::{Dialect, HEADER_ROWS, NOTATIONS, skips_lines};
 use crate::options::{Format, Options};
 use crate::selection::Selection;
 use crate::set::{Failure, FileSet, Schema};
@@ -105,11 +105,19 @@ impl Survey {
                         "it has a column that the first file lacks: set union_by_name = true, or header = false";
                     self.doubt.get_or_insert_with(|| set.error(file, advice.into()));
                 }
-                found.notes.retain(|note| self.notes.len() < MAX_NOTES && !self.notes.contains(note));
-                self.notes.append(&mut found.notes);
+                self.add_notes(skips_lines(&dialect, &found), found.notes);
             }
             Ok(settling)
         })
+    }
+
+    /// Clients see only the first few, so skipped lines come first, and notes that differ only in numbers count as one.
+    fn add_notes(&mut self, skips_lines: bool, mut notes: Vec<String>) {
+        let words = |note: &str| note.replace(|it: char| it.is_ascii_digit(), "");
+        notes.retain(|note| self.notes.iter().all(|known| words(known) != words(note)));
+        let place = if skips_lines { 0 } else { self.notes.len() };
+        self.notes.splice(place..place, notes);
+        self.notes.truncate(MAX_NOTES);
     }
 }
 

@@ -12,7 +12,8 @@ pub fn bounds(chunk: &ColumnChunkMetaData, kind: &DataType, rows: u64) -> Option
     let nulls = statistics.null_count_opt();
     // Old writers compared all values as signed numbers.
     let is_ordered = !statistics.is_min_max_deprecated() || kind.is_signed_integer() || kind.is_temporal();
-    let [min, max] = range(statistics, kind).filter(|_| is_ordered && has_unit(chunk, kind)).unwrap_or_default();
+    let range = range(statistics, kind).filter(|ends| !matches!(ends, [Some(min), Some(max)] if min > max));
+    let [min, max] = range.filter(|_| is_ordered && has_unit(chunk, kind)).unwrap_or_default();
     Some(Bounds { min, max, has_nulls: nulls != Some(0), has_values: nulls != Some(rows) })
 }
 

@@ -19,6 +19,7 @@ use raftduck_rows::arrow_schema::{data_type, field, from_items, item_type};
 
 use super::cell::Cell;
 use super::interval::{Interval, interval, is_representable};
+use super::notation::Notation;
 use super::number::{self, ExtraDigits};
 use super::{json, local_time, notation, time};
 use crate::options::UnknownFields;
@@ -145,6 +146,16 @@ impl Column {
     /// Adds a value. The error contains the value and the expected type. After an error, the column may contain half a
     /// row, and can only be used to check further values.
     pub(super) fn push(&mut self, cell: Cell<'_>, kind: &ColumnType) -> Result<(), String> {
+        self.push_with(cell, kind, None)
+    }
+
+    /// The same for a value that has times within it in this notation.
+    pub(super) fn push_with(
+        &mut self,
+        cell: Cell<'_>,
+        kind: &ColumnType,
+        times: Option<Notation<'_>>,
+    ) -> Result<(), String> {
         if cell == Cell::Null {
             self.push_null();
             return Ok(());
@@ -155,12 +166,12 @@ impl Column {
                 if matches!(kind, ColumnType::Map(..)) || is_map(item) && text.trim_start().starts_with('{') {
                     json::each_field(text, |name, cell| {
                         count += 1;
-                        items.push_entry(name, cell, item)
+                        items.push_entry(name, cell, item, times)
                     })?;
                 } else {
                     json::each_item(text, |cell| {
                         count += 1;
-                        items.push(cell, item)
+                        items.push_nested(cell, item, times)
                     })?;
                 }
                 if matches!(kind, ColumnType::Array(_, length) if *length != count as u32) {
@@ -172,7 +183,7 @@ impl Column {
             }
             (Self::Struct { columns, valid, places, unknown, .. }, Cell::Json(text) | Cell::Text(text)) => {
                 let ColumnType::Struct(kinds) = kind else { return Err(mismatch(cell, kind)) };
-                push_struct(text, columns, kinds, places, *unknown)?;
+                push_struct(text, columns, kinds, places, *unknown, times)?;
                 valid.append(true);
             }
             (Self::Text(builder), Cell::Text(text) | Cell::Number(text) | Cell::Json(text)) => {
@@ -186,13 +197,27 @@ impl Column {
         Ok(())
     }
 
+    /// Numbers and words for NULL have JSON's notation there.
+    fn push_nested(&mut self, cell: Cell<'_>, kind: &ColumnType, times: Option<Notation<'_>>) -> Result<(), String> {
+        match times.filter(|_| kind.is_timestamp() || matches!(kind, ColumnType::Date | ColumnType::Time)) {
+            Some(times) => self.push(times.standard(cell, kind, &mut String::new())?, kind),
+            None => self.push_with(cell, kind, times),
+        }
+    }
+
     /// Adds an entry of a map, which JSON writes as a member of an object.
-    fn push_entry(&mut self, key: &str, value: Cell<'_>, kind: &ColumnType) -> Result<(), String> {
+    fn push_entry(
+        &mut self,
+        key: &str,
+        value: Cell<'_>,
+        kind: &ColumnType,
+        times: Option<Notation<'_>>,
+    ) -> Result<(), String> {
         let (Self::Struct { columns, valid, .. }, ColumnType::Struct(kinds)) = (self, kind) else {
             return Err(mismatch(value, kind));
         };
         for ((column, (name, kind)), cell) in columns.iter_mut().zip(kinds).zip([Cell::Text(key), value]) {
-            column.push(cell, kind).map_err(|reason| format!("field {name:?}: {reason}"))?;
+            column.push_nested(cell, kind, times).map_err(|reason| format!("field {name:?}: {reason}"))?;
         }
         valid.append(true);
         Ok(())
@@ -259,6 +284,7 @@ fn push_struct(
     kinds: &[(String, ColumnType)],
     places: &mut NameLookup,
     unknown: UnknownFields,
+    times: Option<Notation<'_>>,
 ) -> Result<(), String> {
     let mut given = vec![false; columns.len()];
     json::each_field(text, |name, cell| {
@@ -277,7 +303,7 @@ fn push_struct(
             Some(given) if !*given => *given = true,
             _ => return Err(format!("field {name:?} is given twice")),
         }
-        column.push(cell, kind).map_err(|reason| format!("field {name:?}: {reason}"))
+        column.push_nested(cell, kind, times).map_err(|reason| format!("field {name:?}: {reason}"))
     })?;
     columns.iter_mut().zip(given).filter(|(_, given)| !given).for_each(|(column, _)| column.push_null());
     Ok(())

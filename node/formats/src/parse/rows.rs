@@ -108,8 +108,8 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Adds a value in the standard notation.
-    fn push(&mut self, place: usize, cell: Cell<'_>) -> Result<(), IngestError> {
+    /// Adds a value in the standard notation, except for the `times` within it.
+    fn push(&mut self, place: usize, cell: Cell<'_>, times: Option<Notation<'_>>) -> Result<(), IngestError> {
         let row = self.row;
         let table = self.table;
         let unknown = || IngestError::Syntax { row, reason: format!("there is no column {place}") };
@@ -127,7 +127,7 @@ impl<'a> Rows<'a> {
             return Err(IngestError::Null { row, column: column.name.clone(), reason });
         }
         self.count(place, cell)?;
-        self.columns.get_mut(place).ok_or_else(unknown)?.push(cell, &column.kind).map_err(wrong)
+        self.columns.get_mut(place).ok_or_else(unknown)?.push_with(cell, &column.kind, times).map_err(wrong)
     }
 
     pub(crate) fn finish(self) -> Result<RecordBatch, IngestError> {
@@ -179,10 +179,10 @@ impl RowSink for Rows<'_> {
 
     fn set(&mut self, place: usize, cell: Cell<'_>) -> Result<(), IngestError> {
         let Some(column) = self.table.columns.get(place) else { return Ok(()) };
-        let Some(notation) = self.notation else { return self.push(place, cell) };
+        let Some(notation) = self.notation else { return self.push(place, cell, None) };
         let mut text = String::new();
         match notation.standard(cell, &column.kind, &mut text) {
-            Ok(cell) => self.push(place, cell),
+            Ok(cell) => self.push(place, cell, Some(notation)),
             Err(reason) => Err(IngestError::Value { row: self.row, column: column.name.clone(), reason }),
         }
     }
@@ -213,7 +213,7 @@ impl RowSink for Rows<'_> {
                 let reason = "the row leaves it out, but the column is NOT NULL and has no default".to_owned();
                 return Err(IngestError::Null { row, column: column.name.clone(), reason });
             }
-            self.push(place, cell)?;
+            self.push(place, cell, None)?;
         }
         self.next_row()
     }

@@ -105,3 +105,15 @@ fn dates_are_read_in_the_order_that_the_file_shows() {
         ),
     ]);
 }
+
+#[test]
+fn nested_times_have_the_notation_of_the_file() {
+    let (columns, zoned) = (
+        "s STRUCT(t TIMESTAMP), l TIMESTAMP[]",
+        r#"{"s": {"t": "2026-01-02T10:00:00"}, "l": ["2026-01-02T10:00:00Z"]}"#,
+    );
+    check(&[
+        (zoned, columns, "time_zone=Europe/Berlin", "{t: 2026-01-02T09:00:00}|[2026-01-02T10:00:00]"),
+        (r#"{"m": {"a": ["2026-01-02"]}}"#, "m MAP(VARCHAR, DATE[])", "date_format=%Y-%d-%m", "{a: [2026-02-01]}"),
+    ]);
+}

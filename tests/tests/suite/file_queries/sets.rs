@@ -176,6 +176,11 @@ async fn a_result_warns_of_skipped_lines_and_unknown_types() -> Result<()> {
     let (answer, warnings) = lake.admin.statement_with_warnings::<Value>(&request, None).await?;
     assert_eq!(answer["rows"], json!([[1, 2], [2, 3]]));
     assert!(warnings.iter().any(|warning| warning.contains("Total")), "{warnings:?}");
+    let noted = ["NA", "n/a", "nil", "None", "?"].map(|word| format!("k,v\n1,{word}\n2,3\n"));
+    lake.write_each("noted", &Vec::from_iter(noted.iter().map(String::as_str).chain(["k,v\n1,2\n2,3\nTotal,5\n"])))?;
+    let (_, warnings) =
+        lake.admin.statement_with_warnings::<Value>(&SqlRequest::new("FROM 'lake/noted/*.csv'"), None).await?;
+    assert!(warnings.iter().any(|warning| warning.contains("Total")), "{warnings:?}");
     lake.write("lists.json", r#"{"v": []}"#)?;
     let (_, warnings) =
         lake.admin.statement_with_warnings::<Value>(&SqlRequest::new("FROM 'lake/lists.json'"), None).await?;
