@@ -86,6 +86,7 @@ async fn of_a_change_and_a_concurrent_row_that_violates_it_exactly_one_succeeds(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn concurrent_writers_evolve_a_table_and_no_value_is_rounded() -> Result<()> {
     let (_cluster, clients) = start(&[]).await?;
     let client = &clients[0];

@@ -186,6 +186,7 @@ async fn points_that_are_taken_during_transfers_have_whole_transactions() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_late_commit_is_found_although_counts_stay_the_same_and_only_its_segments_are_copied() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (folder, (cluster, client)) = (folder.path(), start_archiving(1, folder.path(), &[OFTEN]).await?);
@@ -311,6 +312,7 @@ async fn a_backup_of_the_first_format_is_restored_and_read_by_plain_duckdb() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_archive_goes_on_after_splits_without_copying_rows_again() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (cluster, client) = start_archiving(1, folder.path(), &[OFTEN]).await?;

@@ -111,6 +111,7 @@ fn sqlstate(outcome: &Result<(), tokio_postgres::Error>) -> Option<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn workers_write_the_same_rows_as_the_gateway_and_send_it_none() -> Result<()> {
     let (cluster, client) = start(3).await?;
     let expected = content(&client, "source").await?;
@@ -150,6 +151,7 @@ async fn workers_write_the_same_rows_as_the_gateway_and_send_it_none() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_bad_row_has_the_gateways_error_and_a_repeated_key_writes_nothing() -> Result<()> {
     let (cluster, client) = start(3).await?;
     for (id, expected) in [("nullif(id, 77)", "NOT NULL"), ("if(id = 77, name, id::VARCHAR)", "Could not convert")] {
@@ -193,6 +195,7 @@ async fn the_rows_belong_to_their_transaction() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn each_row_is_written_once_beside_other_copies_a_split_and_changes_of_the_tables() -> Result<()> {
     const NAMED: &str = "INSERT INTO target (id, name) SELECT id, name FROM source";
     const KEYED: &str = "INSERT INTO keyed SELECT id, name FROM source WHERE id < 500 ON CONFLICT DO NOTHING";
@@ -259,6 +262,7 @@ async fn each_row_is_written_once_beside_other_copies_a_split_and_changes_of_the
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn workers_stop_and_leave_no_row_after_a_cancel_a_timeout_and_the_death_of_the_gateway() -> Result<()> {
     let (mut cluster, client) = start(3).await?;
     client.ddl(CREATE_ENDLESS).await?;
@@ -300,6 +304,7 @@ async fn workers_stop_and_leave_no_row_after_a_cancel_a_timeout_and_the_death_of
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_statement_begins_again_if_its_worker_dies_and_its_query_has_other_columns_by_then() -> Result<()> {
     let (mut cluster, client) = start(3).await?;
     client.ddl(CREATE_ENDLESS).await?;

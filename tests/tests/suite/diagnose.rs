@@ -34,6 +34,7 @@ fn unpack(folder: &Path) -> Result<BTreeMap<String, String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_archive_has_no_secrets_or_rows_and_is_written_without_a_quorum_too() -> Result<()> {
     let config = ClusterConfig { partitions: 2, ..ClusterConfig::default() };
     let ((mut cluster, client), folder) = (Cluster::start_with(config).await?.with_client()?, tempfile::tempdir()?);

@@ -206,6 +206,7 @@ async fn only_writers_read_files_and_only_admins_those_of_backups() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn wrong_options_and_damaged_files_end_only_their_query() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     let admin = &lake.admin;

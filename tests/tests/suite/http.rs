@@ -227,6 +227,7 @@ async fn check_compression(gateway: &Gateway) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn queries_are_listed_and_can_be_cancelled() -> Result<()> {
     let cluster = Cluster::start_with(ClusterConfig { controls: 2, ..ClusterConfig::default() }).await?;
     let client = cluster.retrying_client()?;

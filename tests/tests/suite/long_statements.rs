@@ -38,6 +38,7 @@ async fn wait_until_too_old(reader: &Client, table: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn any_timeout_is_taken_and_the_error_names_the_limit_that_ended_a_statement() -> Result<()> {
     const ENDLESS: &str = "SELECT sum(hash(range)) FROM range(1000000000000)";
     let (cluster, http) = start().await?.with_client()?;

@@ -8,6 +8,7 @@ use raftduck_wire::http::{SqlRequest, media};
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn sizes_follow_writes_at_once_and_show_only_what_the_caller_may_read() -> Result<()> {
     let config = ClusterConfig { partitions: 2, ..ClusterConfig::default() };
     let (mut cluster, admin) = Cluster::start_with(config).await?.with_client()?;

@@ -205,6 +205,7 @@ async fn begin_transactions(cluster: &Cluster, client: &Client) -> Vec<tokio_pos
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn a_volume_of_any_level_is_opened_and_goes_on() {
     // All levels at once, since most of the time is spent waiting. A panic names its thread.
     thread::scope(|scope| {

@@ -6,6 +6,7 @@ use raftduck_model::GroupId;
 use tokio::time::timeout;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_store_that_hears_nobody_and_is_heard_unseats_no_leader() {
     let (cluster, proxies) = Cluster::start_behind_proxies(1, very_slow_timing()).await;
     cluster.write(GROUP, b"before").await;

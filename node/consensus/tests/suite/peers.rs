@@ -142,6 +142,7 @@ async fn frames_that_make_no_sense_are_refused_and_the_group_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_peer_may_lead_all_groups_that_there_can_be() {
     let cluster = Cluster::start(1).await;
     let (frames, mut answers) = connect(&cluster, TOKEN, &metadata(&cluster, StreamClass::Log)).await.unwrap();

@@ -59,6 +59,7 @@ impl Stores {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn whatever_is_killed_or_frozen_every_acknowledged_write_is_there_once_and_no_refused_one() {
     let folder = tempfile::tempdir().unwrap();
     let plan = LoadPlan { folder: folder.path().to_owned(), groups: GROUPS, clients: 4, bytes: 200, slow_timing: true };

@@ -39,6 +39,7 @@ async fn until(is_so: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_short_query_passes_endless_ones_of_its_own_caller() {
     let (_folder, store) = fresh_with(|options| options.concurrent_queries = 1);
     let mut endless = JoinSet::new();
@@ -97,6 +98,7 @@ async fn half_taken() -> (TempDir, Store, JoinSet<Result<i64, QueryError>>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_large_query_does_not_wait_for_the_end_of_an_endless_one() {
     let (_folder, store, mut endless) = half_taken().await;
     let sql = "SELECT count(*) FROM (SELECT DISTINCT hash(range) FROM range(12000000))";

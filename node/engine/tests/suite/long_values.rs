@@ -83,6 +83,7 @@ async fn long_values_of_keys_are_written_over_and_over() {
 
 /// The file has a copy of the definition for each partition.
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn many_partitions_know_a_wide_table() {
     let (folder, store) = fresh_small(128);
     let mut wide = events();

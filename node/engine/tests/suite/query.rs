@@ -197,6 +197,7 @@ async fn hostile_statements_are_refused_or_harmless() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn heavy_queries_end_at_their_time_while_apply_goes_on() {
     let (_folder, store, table) = filled(20_000).await;
     let heavy: Vec<_> = (0..4)

@@ -63,6 +63,7 @@ async fn a_partition_moves_completely_and_continues_the_same_way() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_install_replaces_rows_keys_and_tables_and_leaves_other_partitions_alone() {
     let to = tempfile::tempdir().unwrap();
     let (_from, one, _) = source().await;
@@ -158,6 +159,7 @@ fn count(index: u64) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_export_during_writes_has_exactly_the_rows_up_to_its_last_entry() {
     let (_from, one) = fresh_with(|options| options.checkpoint_rows = 5_000);
     let stop = Arc::new(AtomicBool::new(false));

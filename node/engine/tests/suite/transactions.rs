@@ -611,6 +611,7 @@ proptest! {
     })]
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
     fn snapshots_and_outcomes_are_those_of_a_model(steps in prop::collection::vec((0..3_u8, step()), 50..60)) {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(check_steps(steps));
     }

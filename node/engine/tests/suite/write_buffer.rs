@@ -158,6 +158,7 @@ async fn rows_pass_the_buffer_by_while_readers_hold_too_many_flushed_ones() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn values_of_every_type_are_the_same_in_the_buffer_and_in_the_file() {
     let (all, batch) = all_types();
     let table = Table { columns: all.columns, ..events() };

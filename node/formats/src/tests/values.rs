@@ -36,6 +36,7 @@ fn a_file_has_one_way_to_write_numbers() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn a_guessed_type_costs_no_digit() {
     let late = format!("zip,town\n{}01067,Dresden\n", "80331,München\n".repeat(400_000));
     let (rows, _) = load(late.as_bytes(), "", "").unwrap();
@@ -114,6 +115,6 @@ fn nested_times_have_the_notation_of_the_file() {
     );
     check(&[
         (zoned, columns, "time_zone=Europe/Berlin", "{t: 2026-01-02T09:00:00}|[2026-01-02T10:00:00]"),
-        (r#"{"m": {"a": ["2026-01-02"]}}"#, "m MAP(VARCHAR, DATE[])", "date_format=%Y-%d-%m", "{a: [2026-02-01]}"),
+        (r#"{"m": {"a": ["2026-01-02"]}}"#, "m MAP(VARCHAR,DATE[])", "date_format=%Y-%d-%m", "{a: [2026-02-01]}"),
     ]);
 }

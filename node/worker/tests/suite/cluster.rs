@@ -341,6 +341,7 @@ async fn one_store_at_a_time_may_restart_and_only_if_no_quorum_needs_it() {
 /// For example if all machines got new IP addresses. The partition map has only old addresses, and there is no leader
 /// to change that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn stores_whose_addresses_all_changed_find_each_other() {
     let mut cluster = Workers::start(3, 2).await;
     let table = cluster.create_table("t").await;

@@ -14,6 +14,7 @@ async fn finalise(cluster: &Workers, level: u32) -> (u16, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn an_upgrade_goes_store_by_store_and_back_until_it_is_finalised() {
     let mut cluster = Workers::start(3, PARTITIONS).await;
     let table = cluster.create_table("t").await;
@@ -57,6 +58,7 @@ async fn an_upgrade_goes_store_by_store_and_back_until_it_is_finalised() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_store_whose_volume_missed_the_finalising_ends_when_it_hears_of_it() {
     let mut cluster = Workers::start(3, PARTITIONS).await;
     let next = LEVEL + 1;

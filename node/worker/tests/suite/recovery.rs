@@ -98,6 +98,7 @@ async fn a_transaction_that_has_lost_a_write_is_reported_and_cannot_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_cluster_recovers_from_the_last_of_three_stores() {
     let mut cluster = Workers::start(3, PARTITIONS).await;
     let table = cluster.create_table("t").await;
@@ -227,6 +228,7 @@ fn file_names(folder: &Path) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_retired_store_that_learns_it_late_sets_its_data_aside() {
     let mut cluster = Workers::start(3, PARTITIONS).await;
     let table = cluster.create_table("t").await;
@@ -255,6 +257,7 @@ async fn a_retired_store_that_learns_it_late_sets_its_data_aside() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn running_stores_are_detected_and_a_majority_needs_no_recovery() {
     let mut cluster = Workers::start(3, 1).await;
     // Wait for all stores, since one that never had its replica counts as one that lost it.
@@ -328,6 +331,7 @@ async fn volumes_restored_from_different_times_recover_from_the_newest_copies() 
 
 /// For example if volumes were restored from snapshots, and workers started on them without a plan.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_replica_with_a_foreign_committed_entry_is_replaced() {
     let mut cluster = Workers::start(3, 1).await;
     let table = cluster.create_table("t").await;

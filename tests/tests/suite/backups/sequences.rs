@@ -52,6 +52,7 @@ async fn a_backup_of_92085f8a_is_restored_with_sequences_beyond_its_rows() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_backup_of_343a1d38_is_restored_with_its_sequences_users_and_policies() -> Result<()> {
     let (target, _) = start(3).await?;
     let fixture = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("fixtures/backup-343a1d38");

@@ -82,6 +82,7 @@ async fn decimals_that_are_stored_as_bytes_skip_row_groups_if_their_writer_sorts
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn a_file_that_is_replaced_during_a_query_ends_it() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     // It is larger than all buffers on the way, and each column chunk has several blocks.

@@ -143,6 +143,7 @@ impl Lake {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn types_and_options_are_those_of_duckdb() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     lake.export_events()?;

@@ -47,6 +47,7 @@ async fn hidden_names_are_left_out_unless_they_are_partitions() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn times_in_directories_are_compared_as_times() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     for (n, (day, time)) in (1..).zip([("2024-1-5", "02"), ("2024-2-1", "12"), ("2024-10-01", "14")]) {

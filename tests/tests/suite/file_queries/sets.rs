@@ -21,6 +21,7 @@ impl Lake {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn texts_have_one_notation_in_whatever_order_they_come() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     for (folder, clear, unclear, value) in [
@@ -48,6 +49,7 @@ async fn texts_have_one_notation_in_whatever_order_they_come() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     let plain = "k;v\nx;1\ny;2\n";
@@ -97,6 +99,7 @@ async fn what_the_sample_leaves_open_is_an_error_that_names_the_option() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn no_value_beyond_the_sample_is_changed_to_fit_its_column() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     let (plain, zoned) = (r#""2026-01-01T10:00:00""#, r#""2026-01-01T10:00:00+02:00""#);
@@ -122,6 +125,7 @@ async fn no_value_beyond_the_sample_is_changed_to_fit_its_column() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn no_value_of_parquet_is_changed_to_fit_the_first_file() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     let nanos = "TIMESTAMP_NS '2026-01-01 00:00:00.000000001'";
@@ -189,6 +193,7 @@ async fn a_result_warns_of_skipped_lines_and_unknown_types() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn zones_nulls_and_changed_types_are_read_as_by_duckdb() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     lake.write("zones.csv", "zoned,plain\n2026-01-01 10:00:00+02,2026-01-01 10:00:00.5\n")?;

@@ -115,6 +115,7 @@ fn generated(random: &mut StdRng) -> String {
 
 /// Stores the rows that no probe finds, as they were before each joined table got a new row, and computes the others.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn stored_and_computed_rows_of_generated_joins_equal_their_query() {
     const OLD: &str = "_idx > 0";
     let (database, mut random) = (Database::new(), StdRng::seed_from_u64(1));

@@ -74,6 +74,7 @@ fn statements_that_would_exhaust_the_parser_or_planner_are_refused_with_the_limi
 
 /// Searching the whole list for each of the names would take minutes.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn statements_with_many_names_are_parsed_quickly() {
     const NAMES: usize = 10_000;
     let (scratch, catalog) = (Scratch::open().unwrap(), testkit::view(&[]).meta);

@@ -179,6 +179,7 @@ fn conditions_are_pushed_below_joins_where_that_is_correct() {
 
 /// On the reduced tables, the statement has the same result as on all rows.
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn reduced_statements_have_the_same_results() {
     let cluster = cluster::Cluster::of(catalog(), &BTreeMap::new());
     cluster.fill(

@@ -35,6 +35,7 @@ fn stores_exchange_rows_that_are_not() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn set_operations_keep_their_rows_and_names() {
     for operation in OPERATIONS {
         for query in [

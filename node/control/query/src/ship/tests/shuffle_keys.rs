@@ -33,6 +33,7 @@ pub(super) fn assert_exchanged(cluster: &Cluster, sql: &str, keys: &[&str]) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn joins_are_shuffled_by_expressions_and_by_values_of_different_types() {
     let cluster = cluster();
     for (on, keys) in [

@@ -35,6 +35,7 @@ fn sent(cluster: &Cluster, sql: &str) -> String {
 const JOINED: &str = "sale JOIN customer ON customer = buyer";
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 fn stores_join_the_groups_of_all_with_their_own_rows() {
     let mut cluster = cluster(12);
     for (aggregates, from, expected) in [

@@ -196,6 +196,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 3, max_shrink_iters: 0, ..ProptestConfig::default() })]
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
     fn a_large_cluster_ends_as_well(shape in shape(48..65, 256..513), half in 0..12_usize) {
         two_ends(shape, half);
     }
