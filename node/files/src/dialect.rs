@@ -24,6 +24,8 @@ pub(crate) struct Dialect {
     skips: BTreeSet<Setting>,
     /// That of the file which has shown a decimal comma. Another one suggests another locale.
     separator: Option<String>,
+    /// That of the sampled files which are not in Unicode. A file with few such characters may suggest a wrong one.
+    encoding: Option<String>,
     /// Whether a sampled file has a header, and rows below it.
     has_header: bool,
 }
@@ -50,6 +52,14 @@ impl Dialect {
                     return Err("it has no header, unlike a file before it: set header = true or false".to_owned());
                 }
                 "header" => self.settled.push((HEADER_ROWS.to_owned(), "0".to_owned())),
+                "encoding" if !is_unicode(&value) => {
+                    let known = self.encoding.get_or_insert_with(|| value.clone());
+                    if *known != value {
+                        return Err(format!(
+                            "it seems to be in {value}, and a file before it in {known}: set encoding"
+                        ));
+                    }
+                }
                 it if NOTATIONS.contains(&it) || it == "missing" && has_null => self.settled.push((name, value)),
                 it if SKIPS.contains(&it) => _ = self.skips.insert((name, value)),
                 _ => {}
@@ -67,8 +77,9 @@ impl Dialect {
                 "it has another separator than a file with decimal commas: set decimal, or read them apart".to_owned()
             );
         }
-        let is_news = |setting @ (name, _): &Setting| {
-            NOTATIONS.contains(&name.as_str()) || SKIPS.contains(&name.as_str()) && !self.skips.contains(setting)
+        let is_news = |setting @ (name, value): &Setting| match name.as_str() {
+            "encoding" => !is_unicode(value) && self.encoding.as_ref() != Some(value),
+            name => NOTATIONS.contains(&name) || SKIPS.contains(&name) && !self.skips.contains(setting),
         };
         match added(options, file).into_iter().find(is_news) {
             Some((name, value)) => Err(format!(
@@ -93,6 +104,10 @@ fn added(options: &ReadOptions, file: &Detected) -> Vec<Setting> {
     let words = file.missing_words.iter().map(|word| ("missing", word.clone()));
     let added = options.chain(words).filter(|(name, _)| !given.contains(name));
     added.map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+fn is_unicode(encoding: &str) -> bool {
+    encoding.starts_with("utf-")
 }
 
 fn separator(file: &Detected) -> Option<String> {

@@ -126,8 +126,13 @@ impl ResponseOptions {
         match outcome {
             Outcome::Answer(answer) => {
                 let mut response = self.rows(app, answer, numbers).await?;
-                for warning in notices.iter().filter(|notice| notice.is_warning).take(MOST_WARNINGS) {
-                    let text = format!("{:.300}", warning.message).replace(|c: char| !c.is_ascii_graphic(), " ");
+                let mut warnings =
+                    Vec::from_iter(notices.iter().filter(|it| it.is_warning).map(|it| it.message.clone()));
+                if let left_out @ 1.. = warnings.len().saturating_sub(MOST_WARNINGS) {
+                    warnings.splice(MOST_WARNINGS.., [format!("further warnings are left out: {left_out}")]);
+                }
+                for warning in warnings {
+                    let text = format!("{warning:.300}").replace(|c: char| !c.is_ascii_graphic(), " ");
                     if let Ok(text) = HeaderValue::try_from(text) {
                         response.headers_mut().append(raftduck_wire::http::header::WARNING, text);
                     }

@@ -153,6 +153,24 @@ async fn no_value_of_parquet_is_changed_to_fit_the_first_file() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn files_that_are_not_in_unicode_have_one_encoding() -> Result<()> {
+    let lake = Lake::start(&[]).await?;
+    // Both are windows-1250, but the second could also be Spanish.
+    let clear: &[u8] = b"k,v\n1,Za\xbf\xf3\xb3\xe6 g\xea\x9cl\xb9 ja\x9f\xf1 \xa3\xf3d\x9f\n";
+    let unclear: &[u8] = b"k,v\n2,Gda\xf1sk\n";
+    for (folder, usual, count) in [("sampled", clear, 1), ("late", clear, 10), ("ascii", b"k,v\n1,a\n", 10)] {
+        (0..count).try_for_each(|place| lake.write(&format!("{folder}/{place}.csv"), usual))?;
+        lake.write(&format!("{folder}/last.csv"), unclear)?;
+        fails(&lake.admin, &format!("FROM 'lake/{folder}/*.csv'"), "encoding").await?;
+        let given = format!("SELECT v FROM read_csv('lake/{folder}', encoding = 'windows-1250') WHERE k = 2");
+        assert_eq!(rows(&lake.admin, &given).await?, json!([["Gdańsk"]]));
+    }
+    lake.write("late/last.csv", "k,v\n2,Gdańsk\n")?;
+    assert_eq!(rows(&lake.admin, "SELECT v FROM 'lake/late/*.csv' WHERE k = 2").await?, json!([["Gdańsk"]]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_fastparquet_writes_wrongly_changes_no_result() -> Result<()> {
     let lake = Lake::start(&[]).await?;
     let batch = RecordBatch::try_from_iter([
@@ -184,7 +202,7 @@ async fn a_result_warns_of_skipped_lines_and_unknown_types() -> Result<()> {
     lake.write_each("noted", &Vec::from_iter(noted.iter().map(String::as_str).chain(["k,v\n1,2\n2,3\nTotal,5\n"])))?;
     let (_, warnings) =
         lake.admin.statement_with_warnings::<Value>(&SqlRequest::new("FROM 'lake/noted/*.csv'"), None).await?;
-    assert!(warnings.iter().any(|warning| warning.contains("Total")), "{warnings:?}");
+    assert!(warnings[0].contains("Total") && warnings[4].ends_with("left out: 2"), "{warnings:?}");
     lake.write("lists.json", r#"{"v": []}"#)?;
     let (_, warnings) =
         lake.admin.statement_with_warnings::<Value>(&SqlRequest::new("FROM 'lake/lists.json'"), None).await?;
