@@ -151,6 +151,12 @@ async fn files_serve_wherever_a_table_does_and_may_change_between_statements() -
         let row = postgres.query_one(&format!("SELECT b FROM {from} WHERE n = $1::int"), &[&3_i32]).await?;
         assert_eq!(row.get::<_, &str>(0), "x");
     }
+    lake.export("SELECT 1 AS quantity, 100 AS price", "order.parquet", "")?;
+    let order = postgres.prepare("FROM 'lake/order.parquet' WHERE price > $1").await?;
+    assert_eq!(postgres.query_one(&order, &[&0_i32]).await?.get::<_, i32>("price"), 100);
+    lake.export("SELECT 200 AS price, 2 AS quantity", "order.parquet", "")?;
+    let error = postgres.query_one(&order, &[&0_i32]).await.err().context("the columns are swapped")?;
+    assert_eq!(error.code().map(|code| code.code()), Some("0A000"));
     Ok(())
 }
 

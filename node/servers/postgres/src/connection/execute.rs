@@ -124,9 +124,7 @@ impl Connection {
                         self.check_not_failed()?;
                         let is_committed =
                             writes && self.status() == TransactionStatus::Idle && !self.in_implicit_transaction;
-                        let conformed = portal
-                            .prepared
-                            .conform(&mut cursor.columns, version..=self.backend.session.catalog_version());
+                        let conformed = portal.prepared.conform(&mut cursor.columns, version);
                         conformed.map_err(|error| if is_committed { not_returned() } else { error })?;
                         let (formats, style) = (portal.formats.as_deref().unwrap_or_default(), self.backend.style());
                         let rows = self.client.send_rows(cursor, limit, formats, &style).await?;
@@ -264,7 +262,7 @@ impl Connection {
         let rows = match fetch {
             Some(fetch) => {
                 let version = self.backend.session.catalog_version();
-                fetch.prepared.conform(&mut cursor.columns, version..=version)?;
+                fetch.prepared.conform(&mut cursor.columns, version)?;
                 self.client.send_rows(cursor, count, &formats, &style).await?
             }
             None => self.client.skip_rows(cursor, count).await?,

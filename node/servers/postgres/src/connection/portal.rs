@@ -1,7 +1,6 @@
 //! What a client keeps on the server: prepared statements and portals.
 
 use std::collections::HashMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -53,25 +52,26 @@ impl Prepared {
         self.described.lock().as_ref().is_some_and(|described| described.catalog_version != catalog_version)
     }
 
-    /// Gives the columns of a result the types that the client expects. `versions` are those of the catalog before and
-    /// after the statement's start.
-    pub(super) fn conform(&self, columns: &mut [Column], versions: RangeInclusive<u64>) -> Result<()> {
+    /// Gives the columns of a result the types that the client expects. `version` is the catalog's from before the
+    /// statement's start. Files and the search path change columns without a new version.
+    pub(super) fn conform(&self, columns: &mut [Column], version: u64) -> Result<()> {
         let Some(Described { columns: described, catalog_version }) = &mut *self.described.lock() else {
             return Ok(());
         };
         // The values of parameters can change the type of a number, or give one to what was described as text.
         let is_number = |ty: &Type| matches!(*ty, Type::INT2 | Type::INT4 | Type::INT8 | Type::NUMERIC | Type::FLOAT8);
-        // They can change a name too, and one FETCH may serve several cursors.
-        let ignores_names = catalog_version == versions.end() || matches!(self.command, Command::Local(_));
+        // A PIVOT may name columns after them, which were described as NULL. One FETCH may serve several cursors.
+        let (has_parameters, is_fetch) = (!self.declared.is_empty(), matches!(self.command, Command::Local(_)));
         let fits = |(column, Column { name, ty, .. }): (&Column, &Column)| {
-            let converts = !self.declared.is_empty() && (*ty == Type::TEXT || is_number(ty) && is_number(&column.ty));
-            (column.ty == *ty || converts) && (column.name == *name || ignores_names)
+            let converts = has_parameters && (*ty == Type::TEXT || is_number(ty) && is_number(&column.ty));
+            (column.ty == *ty || converts)
+                && (column.name == *name || is_fetch || has_parameters && name.contains("NULL"))
         };
         if columns.len() != described.len() || !columns.iter().zip(&*described).all(fits) {
             return Err(Error::result_type_changed());
         }
         columns.iter_mut().zip(described).for_each(|(column, described)| column.ty = described.ty.clone());
-        *catalog_version = *versions.start();
+        *catalog_version = version;
         Ok(())
     }
 }
