@@ -35,6 +35,8 @@ pub(crate) struct State {
     /// How long each GET takes.
     pub read_time: Duration,
     pub requests: usize,
+    /// The objects that replace all others after this many requests.
+    pub replacement: Option<(usize, BTreeMap<String, Vec<u8>>)>,
     /// Those of objects.
     pub served_bytes: usize,
     attempts: BTreeMap<String, usize>,
@@ -114,6 +116,9 @@ fn ok(body: impl Into<Vec<u8>>) -> Response {
 
 impl State {
     fn attempt(&mut self, line: String, request: Request) -> (Option<Fault>, Response) {
+        if let Some((_, objects)) = self.replacement.take_if(|(after, _)| *after == self.requests) {
+            self.objects = objects;
+        }
         self.requests += 1;
         let attempts = self.attempts.entry(line).or_default();
         let fault = self.faults.get(*attempts).copied();

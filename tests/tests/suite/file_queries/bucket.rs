@@ -1,5 +1,6 @@
 //! What a query fetches from a bucket, and what it does if that changes or fails.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use raftduck_tests::content::rows;
 use raftduck_wire::http::{SqlRequest, media};
 use serde_json::json;
 
-use super::{Lake, fails};
+use super::{Lake, fails, run};
 use crate::buckets::mock::{Fault, Mock};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,6 +99,32 @@ async fn a_file_that_is_replaced_during_a_query_ends_it() -> Result<()> {
             Ok(Some(chunk)) => last = chunk,
             Ok(None) => break ensure!(String::from_utf8_lossy(&last).contains("changed while it was read")),
             Err(_) => break,
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn a_refresh_takes_columns_and_rows_from_the_same_files_whenever_they_change() -> Result<()> {
+    let mock = Mock::start().await?;
+    let lake = Lake::start(&[&mock.location]).await?;
+    let only = |key: &str, text: &str| BTreeMap::from([(key.to_owned(), text.as_bytes().to_vec())]);
+    let (old, new) = (only("d/old.csv", "a,b\n1,2\n"), only("d/new.csv", "b,a\n2,1.5\n"));
+    mock.state.lock().objects = old.clone();
+    run(&lake.admin, "CREATE MATERIALIZED VIEW m AS FROM 'b/d/*.csv'").await?;
+    for after in 0.. {
+        {
+            let mut state = mock.state.lock();
+            (state.objects, state.requests, state.replacement) = (old.clone(), 0, Some((after, new.clone())));
+        }
+        let refreshed = run(&lake.admin, "REFRESH MATERIALIZED VIEW m").await;
+        let is_unchanged = mock.state.lock().replacement.take().is_some();
+        let found = rows(&lake.admin, "SELECT a || ' ' || b FROM m").await?;
+        ensure!(found == json!([["1 2"]]) || found == json!([["1.5 2"]]), "after {after} requests: {found}");
+        if is_unchanged {
+            ensure!(after > 1 && found == json!([["1 2"]]), "{after}: {found}");
+            return refreshed;
         }
     }
     Ok(())

@@ -44,17 +44,10 @@ impl ViewStorage<'_> {
         }
     }
 
-    pub(super) async fn insert(self, table: &Table, query: &str) -> Result<(), StatementError> {
-        let asked = self.request()?;
-        let insert = InsertSelect { work: Execution { asked: &asked, ..self.work }, query };
-        let positions: Vec<usize> = (0..table.columns.len()).collect();
-        let written = WritePath::of(self.work.control).insert(&insert, Arc::new(table.clone()), &positions).await;
-        written.map(drop).map_err(|error| error.map_offset(|_| None))
-    }
-
     /// Stores a partial result under a number.
     pub(super) async fn insert_batch(self, table: &Table, batch: u64, partial: &str) -> Result<(), StatementError> {
-        self.insert(table, &format!("SELECT {batch}, * FROM ({partial})")).await
+        let (asked, query) = (self.request()?, &format!("SELECT {batch}, * FROM ({partial})"));
+        fill(table, &InsertSelect { work: Execution { asked: &asked, ..self.work }, query }).await
     }
 
     pub(super) async fn delete(self, storage: Storage, condition: &str) -> Result<(), StatementError> {
@@ -66,7 +59,7 @@ impl ViewStorage<'_> {
             .map(drop)
     }
 
-    fn request(self) -> Result<StatementRequest, StatementError> {
+    pub(super) fn request(self) -> Result<StatementRequest, StatementError> {
         let MaterializedView { object, view, materialization } = self.view;
         let path: Vec<_> = [&object.name.schema].into_iter().chain(&view.path).map(|schema| quote(schema)).collect();
         let settings = [("TimeZone", &materialization.time_zone), ("search_path", &path.join(", "))];
@@ -88,6 +81,12 @@ impl ViewStorage<'_> {
         }
         Ok(StatementRequest { is_generated: self.view.incremental().is_some(), ..asked })
     }
+}
+
+pub(super) async fn fill(table: &Table, insert: &InsertSelect<'_>) -> Result<(), StatementError> {
+    let positions: Vec<usize> = (0..table.columns.len()).collect();
+    let written = WritePath::of(insert.work.control).insert(insert, Arc::new(table.clone()), &positions).await;
+    written.map(drop).map_err(|error| error.map_offset(|_| None))
 }
 
 /// The columns of a table for partial results that have these.

@@ -72,7 +72,7 @@ impl InsertSelect<'_> {
 
     /// Has the statement begin again if the query's columns are not those that it had `earlier`. Each run of the query
     /// takes the newest catalog, while its columns go to the table's by their positions.
-    pub(super) fn check_columns<'b>(&'b self, earlier: &'b ClusterView) -> BoxFuture<'b, Result<(), StatementError>> {
+    pub fn check_columns<'b>(&'b self, earlier: &'b ClusterView) -> BoxFuture<'b, Result<(), StatementError>> {
         Box::pin(async move {
             let now = self.work.view_for(self.query);
             if now.meta.catalog_version == earlier.meta.catalog_version {
