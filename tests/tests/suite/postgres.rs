@@ -140,10 +140,11 @@ async fn parameters_and_results_have_their_types() -> Result<()> {
     assert_eq!(sqlstate(client.query(&all, &[]).await)?, "0A000", "the same types in other columns");
     assert_eq!(sqlstate(client.query(&update, &[]).await)?, "0A000");
     assert_eq!(lines(&client, "SELECT x FROM t").await?, ["0.1"], "drivers run it again after that error");
-    client.batch_execute("CREATE SCHEMA s; CREATE VIEW s.v AS SELECT 1 AS a; CREATE VIEW v AS SELECT 2 AS b").await?;
-    let view = client.prepare("SELECT * FROM v").await?;
+    client.batch_execute("CREATE SCHEMA s; CREATE VIEW s.v AS SELECT 1 AS a").await?;
+    client.batch_execute(r#"CREATE VIEW v AS SELECT 2 AS "NULLABLE""#).await?;
+    let view = client.prepare("SELECT * FROM v WHERE $1::boolean").await?;
     client.batch_execute("SET search_path = s").await?;
-    assert_eq!(sqlstate(client.query(&view, &[]).await)?, "0A000", "other columns in the same catalog");
+    assert_eq!(sqlstate(client.query(&view, &[&true]).await)?, "0A000", "other columns in the same catalog");
     client.batch_execute("RESET search_path").await?;
     let pivot = client.query_one("PIVOT (SELECT 1 AS k, 2 AS n) ON k IN ($1) USING max(n)", &[&"1"]).await?;
     assert_eq!(pivot.get::<_, i32>(0), 2, "a parameter may name a column");

@@ -13,6 +13,7 @@ use raftduck_postgres_codec::types::Column;
 
 use crate::backend::Query;
 use crate::cursor::Cursor;
+use crate::dialect::has_word;
 use crate::error::{Error, Result, sqlstate};
 use crate::memory::{Memory, Reservation};
 
@@ -60,12 +61,15 @@ impl Prepared {
         };
         // The values of parameters can change the type of a number, or give one to what was described as text.
         let is_number = |ty: &Type| matches!(*ty, Type::INT2 | Type::INT4 | Type::INT8 | Type::NUMERIC | Type::FLOAT8);
+        let has_parameters = !self.declared.is_empty();
         // A PIVOT may name columns after them, which were described as NULL. One FETCH may serve several cursors.
-        let (has_parameters, is_fetch) = (!self.declared.is_empty(), matches!(self.command, Command::Local(_)));
+        let may_differ = |name: &str| {
+            has_parameters && name.contains("NULL") && has_word(&self.sql, "pivot")
+                || matches!(self.command, Command::Local(_))
+        };
         let fits = |(column, Column { name, ty, .. }): (&Column, &Column)| {
             let converts = has_parameters && (*ty == Type::TEXT || is_number(ty) && is_number(&column.ty));
-            (column.ty == *ty || converts)
-                && (column.name == *name || is_fetch || has_parameters && name.contains("NULL"))
+            (column.ty == *ty || converts) && (column.name == *name || may_differ(name))
         };
         if columns.len() != described.len() || !columns.iter().zip(&*described).all(fits) {
             return Err(Error::result_type_changed());
