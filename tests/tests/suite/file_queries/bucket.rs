@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use parquet::data_type::FixedLenByteArrayType;
@@ -12,6 +13,7 @@ use parquet::schema::parser::parse_message_type;
 use raftduck_tests::content::rows;
 use raftduck_wire::http::{SqlRequest, media};
 use serde_json::json;
+use tokio::time::sleep;
 
 use super::{Lake, fails, run};
 use crate::buckets::mock::{Fault, Mock};
@@ -127,5 +129,32 @@ async fn a_refresh_takes_columns_and_rows_from_the_same_files_whenever_they_chan
             return refreshed;
         }
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn a_refresh_has_the_columns_of_a_table_that_is_altered_meanwhile() -> Result<()> {
+    let mock = Mock::start().await?;
+    let lake = Lake::start(&[&mock.location]).await?;
+    mock.state.lock().objects.insert("d/one.csv".to_owned(), b"n\n1\n".to_vec());
+    run(&lake.admin, "CREATE TABLE prices AS SELECT 1 AS price").await?;
+    run(&lake.admin, "CREATE MATERIALIZED VIEW m AS SELECT price FROM prices, 'b/d/*.csv'").await?;
+    {
+        let mut state = mock.state.lock();
+        (state.requests, state.read_time) = (0, Duration::from_secs(2));
+    }
+    let alter = async {
+        // The refresh has its catalog by now, and waits for the file.
+        while mock.state.lock().requests == 0 {
+            sleep(Duration::from_millis(10)).await;
+        }
+        run(&lake.admin, "ALTER TABLE prices ALTER price TYPE DOUBLE USING 1.5").await?;
+        mock.state.lock().read_time = Duration::ZERO;
+        Ok(())
+    };
+    tokio::try_join!(run(&lake.admin, "REFRESH MATERIALIZED VIEW m"), alter)?;
+    let found = rows(&lake.admin, "SELECT price::VARCHAR FROM m").await?;
+    ensure!(found == json!([["1.5"]]) || found == json!([["1"]]), "{found}");
     Ok(())
 }

@@ -89,7 +89,7 @@ impl Refresh<'_> {
             return Ok(table.clone());
         }
         let segments = self.inputs.no_segments();
-        let columns = self.storage.columns(&self.inputs.partial(&segments, segments.tail())).await?;
+        let columns = self.storage.query(&self.inputs.partial(&segments, segments.tail()))?.columns().await?;
         let table = self.storage.create(Storage::Segments, with_batch(columns)).await?;
         let (version, timeline) = (source.version, self.meta.timeline());
         self.record.origin = Some(Origin { source: source.id, version, storage: table.id, timeline });

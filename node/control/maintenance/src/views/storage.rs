@@ -22,12 +22,9 @@ pub(super) struct ViewStorage<'a> {
     pub within: Option<&'a Arc<Transaction>>,
 }
 
-impl ViewStorage<'_> {
-    /// The columns for a query's rows.
-    pub(super) async fn columns(self, query: &str) -> Result<Vec<Column>, StatementError> {
-        let asked = self.request()?;
-        let insert = InsertSelect { work: Execution { asked: &asked, ..self.work }, query };
-        table_columns(Box::pin(insert.known_columns()).await?, true)
+impl<'a> ViewStorage<'a> {
+    pub(super) fn query(self, sql: &'a str) -> Result<ViewQuery<'a>, StatementError> {
+        Ok(ViewQuery { work: self.work, asked: self.request()?, sql })
     }
 
     /// Creates an empty table, in place of any that the view has for this purpose.
@@ -46,8 +43,7 @@ impl ViewStorage<'_> {
 
     /// Stores a partial result under a number.
     pub(super) async fn insert_batch(self, table: &Table, batch: u64, partial: &str) -> Result<(), StatementError> {
-        let (asked, query) = (self.request()?, &format!("SELECT {batch}, * FROM ({partial})"));
-        fill(table, &InsertSelect { work: Execution { asked: &asked, ..self.work }, query }).await
+        self.query(&format!("SELECT {batch}, * FROM ({partial})"))?.fill(table).await
     }
 
     pub(super) async fn delete(self, storage: Storage, condition: &str) -> Result<(), StatementError> {
@@ -59,7 +55,7 @@ impl ViewStorage<'_> {
             .map(drop)
     }
 
-    pub(super) fn request(self) -> Result<StatementRequest, StatementError> {
+    fn request(self) -> Result<StatementRequest, StatementError> {
         let MaterializedView { object, view, materialization } = self.view;
         let path: Vec<_> = [&object.name.schema].into_iter().chain(&view.path).map(|schema| quote(schema)).collect();
         let settings = [("TimeZone", &materialization.time_zone), ("search_path", &path.join(", "))];
@@ -83,10 +79,30 @@ impl ViewStorage<'_> {
     }
 }
 
-pub(super) async fn fill(table: &Table, insert: &InsertSelect<'_>) -> Result<(), StatementError> {
-    let positions: Vec<usize> = (0..table.columns.len()).collect();
-    let written = WritePath::of(insert.work.control).insert(insert, Arc::new(table.clone()), &positions).await;
-    written.map(drop).map_err(|error| error.map_offset(|_| None))
+/// A query whose rows the view stores. Its steps share one request, so that its columns and rows are of the same files.
+pub(super) struct ViewQuery<'a> {
+    work: Execution<'a>,
+    asked: StatementRequest,
+    sql: &'a str,
+}
+
+impl ViewQuery<'_> {
+    pub(super) fn insert(&self) -> InsertSelect<'_> {
+        InsertSelect { work: Execution { asked: &self.asked, ..self.work }, query: self.sql }
+    }
+
+    /// The columns of a table for its rows.
+    pub(super) async fn columns(&self) -> Result<Vec<Column>, StatementError> {
+        table_columns(self.insert().known_columns().await?, true)
+    }
+
+    /// Inserts its rows, by the positions of their columns.
+    pub(super) async fn fill(&self, table: &Table) -> Result<(), StatementError> {
+        let positions: Vec<usize> = (0..table.columns.len()).collect();
+        let written =
+            WritePath::of(self.work.control).insert(&self.insert(), Arc::new(table.clone()), &positions).await;
+        written.map(drop).map_err(|error| error.map_offset(|_| None))
+    }
 }
 
 /// The columns of a table for partial results that have these.
