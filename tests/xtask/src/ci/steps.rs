@@ -128,6 +128,32 @@ const FUZZ: &[&str] = &[
     "tests/xtask/src/fuzz.rs",
 ];
 
+/// The whole program, its libraries, and the clients' tests, which pin their versions.
+const DRIVERS: &[&str] = &[
+    ".cargo",
+    "Cargo.lock",
+    "Cargo.toml",
+    "node",
+    "rust-toolchain.toml",
+    "tests/drivers",
+    "tests/xtask/src/drivers.rs",
+];
+
+/// The simulation and the crates that it runs. Its seeds always give the same result.
+const SIMULATION: &[&str] = &[
+    "Cargo.toml",
+    "node/consensus",
+    "node/jobs",
+    "node/model",
+    "node/replica",
+    "node/txn",
+    "node/wal",
+    "node/wire",
+    "rust-toolchain.toml",
+    "tests/simulation",
+    "tests/xtask/src/simulate.rs",
+];
+
 pub(super) const STEPS: &[Step] = &[
     step(Main, "fmt", "fmt", minutes(1, 1, 5)),
     step(Main, "cycles", "cycles", minutes(1, 1, 5)),
@@ -150,10 +176,13 @@ pub(super) const STEPS: &[Step] = &[
     step(Main, "tutorial", "tutorial", minutes(1, 1, 10)).after(&["build"]),
     step(Side, "lint", "lint", minutes(1, 6, 15)),
     step(Side, "deny", "deny", minutes(1, 1, 15)).after(&["clippy"]).unless(no_cargo_deny),
-    step(Side, "drivers", "drivers --short", minutes(18, 25, 55)).after(&["build", "chaos"]).unless(no_installers),
+    step(Side, "drivers", "drivers --short", minutes(18, 25, 55))
+        .after(&["build", "chaos"])
+        .unless(no_installers)
+        .if_changed(DRIVERS),
     // It does not run beside the long tests: those count elections, and generating code slows down the stores' disk. It
     // compiles the stores' core again, with overflow checks and assertions.
-    step(Background, "simulate", "simulate --test", minutes(10, 20, 60)).after(&["optimised"]),
+    step(Background, "simulate", "simulate --test", minutes(10, 20, 60)).after(&["optimised"]).if_changed(SIMULATION),
     step(Main, "console", "console --check", minutes(10, 12, 30))
         .after(&["build", "drivers", "simulate"])
         .unless(no_node)
