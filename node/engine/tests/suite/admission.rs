@@ -110,13 +110,15 @@ async fn a_large_query_does_not_wait_for_the_end_of_an_endless_one() {
 async fn an_endless_query_that_runs_alone_lets_others_in() {
     let (_folder, store, first) = half_taken().await;
     let (mut second, waits) = (JoinSet::new(), || Vec::from_iter(store.queries().iter().map(|it| it.wait)));
-    let sql =
-        "SELECT sum(hash(range, n)) FROM range(1000000000000000), (SELECT len(list(range)) AS n FROM range(18000000))";
+    // It takes pieces of 128 MiB. If it filled the memory bit by bit, the first query could be the one to fail.
+    let sql = "SELECT sum(hash(range, n)) FROM range(1000000000000000),
+               (SELECT strlen(max(repeat('x', range))) AS n FROM range(70000000, 70000001))";
     spawn(&mut second, &store, sql);
     until(|| waits().contains(&Some(QueryWait::Memory))).await;
     drop(first);
     until(|| waits() == [None]).await;
     assert_eq!(timeout(PATIENCE, number(&store, "SELECT count(*) FROM range(1000)", &[])).await, Ok(1_000));
+    assert!(second.try_join_next().is_none());
 }
 
 /// A store with 5,000 rows whose checkpoints have little patience.
