@@ -237,3 +237,25 @@ fn no_kubernetes() -> Option<&'static str> {
 fn no_room() -> Option<&'static str> {
     reason_unless(runs(E2E_SCRIPT, &["--room"]), "not enough disk space")
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_sources_of_the_simulation_include_each_of_its_crates() {
+        let read = |folder: &str, file| {
+            let text = std::fs::read_to_string(crate::run::root().join(folder).join(file)).ok()?;
+            Some(text.parse::<toml::Table>().unwrap())
+        };
+        let name = |package: &toml::Value| package["name"].to_string();
+        let manifests = SIMULATION.iter().filter_map(|source| read(source, "Cargo.toml"));
+        let listed: BTreeSet<_> = manifests.map(|manifest| name(&manifest["package"])).collect();
+        let lock = read("tests/simulation", "Cargo.lock").unwrap();
+        // Only the crates of this repository have no source.
+        let own = lock["package"].as_array().unwrap().iter().filter(|package| package.get("source").is_none());
+        assert_eq!(own.map(name).collect::<BTreeSet<_>>(), listed);
+    }
+}
