@@ -1,6 +1,6 @@
 //! The Parquet files to which tables move their old rows: see [`raftduck_model::tier`].
 //!
-//! [`encode`] makes a file, and [`Files`] uploads it and scans [`Slice`](raftduck_model::tier::Slice)s through a cache on the
+//! [`encode()`] makes a file, and [`Files`] uploads it and scans [`Slice`](raftduck_model::tier::Slice)s through a cache on the
 //! volume. Every byte that is read is checked against a hash, so a damaged file never reaches the decoder.
 
 mod cache;
