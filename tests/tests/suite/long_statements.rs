@@ -64,6 +64,23 @@ async fn any_timeout_is_taken_and_the_error_names_the_limit_that_ended_a_stateme
 
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
+async fn a_load_that_outlasts_its_timeout_is_not_told_to_try_again() -> Result<()> {
+    let cluster = Cluster::start_with(ClusterConfig::default()).await?;
+    let http = cluster.client(TIMEOUT)?;
+    http.ddl("CREATE TABLE t (id BIGINT, v BIGINT)").await?;
+    // Whether its rows wait for room at the deadline is chance.
+    for millis in [3_000, 3_300, 3_600] {
+        let endless = SqlRequest::new("INSERT INTO t SELECT range, range % 1000 FROM range(1000000000000)");
+        let error = http.query(&SqlRequest { timeout_ms: Some(millis), ..endless }).await.err().context("no error")?;
+        assert_eq!(error.code(), Some("statement_timeout"), "{error}");
+        // This waits until the leaders have undone the rows.
+        admin(&cluster, "BEGIN; LOCK TABLE t; COMMIT").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "long: cargo xtask optimised")]
 async fn the_history_of_a_table_stays_while_a_statement_reads_it() -> Result<()> {
     const SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM held, free";
     let cluster = start().await?;

@@ -50,6 +50,8 @@ pub(crate) struct Atomic<'a> {
     /// Where the request's writes begin in the transaction.
     pub start: Savepoint,
     progress: Mutex<Progress>,
+    /// When the transaction last took some of its parts.
+    advanced: Mutex<Option<Instant>>,
     turn: Mutex<Turn>,
     is_looked_up: AtomicBool,
     /// What [`Self::earlier`] has found.
@@ -98,6 +100,7 @@ impl<'a> Atomic<'a> {
             transaction,
             start,
             progress,
+            advanced: Mutex::default(),
             turn: Mutex::default(),
             is_looked_up: AtomicBool::new(false),
             found: OnceLock::new(),
@@ -121,6 +124,15 @@ impl<'a> Atomic<'a> {
 
     pub(crate) fn has_sent(&self) -> bool {
         *self.progress.lock() != Progress::Unsent
+    }
+
+    /// Whether the error only says that the deadline came while the request was making progress. A large one waits for
+    /// its own rows most of the time, which is no overload, and a retry would end the same way.
+    pub(crate) fn ran_out_of_time(&self, error: &WriteError) -> bool {
+        let is_recent = |moment: Instant| moment.elapsed() < self.control.limits.busy_wait;
+        matches!(error, WriteError::Unwritten(error) if error.lacks_room())
+            && self.request.deadline <= Instant::now()
+            && self.advanced.lock().is_some_and(is_recent)
     }
 
     /// The key to commit under. Without a client's, it is a new one that leads to `home`.
@@ -220,7 +232,9 @@ impl<'a> Atomic<'a> {
         if !parts.is_empty() {
             *self.progress.lock() = Progress::Uncommitted;
         }
-        self.transaction.append(self.control, table, mode, parts, deadline).await
+        let outcomes = self.transaction.append(self.control, table, mode, parts, deadline).await?;
+        *self.advanced.lock() = Some(Instant::now());
+        Ok(outcomes)
     }
 
     /// Like [`Self::append`], but a conflict is an error. Returns the number of new rows.

@@ -90,6 +90,9 @@ impl<'a> WriteStatement<'a> {
         let written = asked.unless_cancelled(self.write(Execution { asked: &own, ..self.work }, &atomic, source)).await;
         let (rows, returning) = match written.and_then(|written| written) {
             Ok((rows, returning)) => (Ok(rows), returning),
+            Err(StatementError::Write(error)) if atomic.ran_out_of_time(&error) => {
+                (Err(asked.timeout_error()), Returning::default())
+            }
             Err(error) => (Err(error), Returning::default()),
         };
         let done = atomic.end(rows).await?;
