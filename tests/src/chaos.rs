@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use raftduck_wire::http::ClusterAnswer;
 
 use crate::alterations::Alterations;
@@ -131,7 +131,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     );
     loop {
         for &fault in &config.round {
-            run.fault(fault).await.with_context(|| format!("{fault}\n{}", run.cluster.logs()))?;
+            run.fault(fault).await.map_err(|error| run.cluster.with_logs(error.context(fault.to_string())))?;
         }
         if start.elapsed() >= config.duration && run.jobs.completed() >= config.jobs && run.partitions.is_none() {
             break;
@@ -146,7 +146,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     }
     // If all stores are killed, they may forget changes that a watcher has yet to see.
     let counted = run.counters.stop().await;
-    run.fault(Fault::KillAll).await.with_context(|| run.cluster.logs())?;
+    run.fault(Fault::KillAll).await.map_err(|error| run.cluster.with_logs(error))?;
 
     let Run {
         cluster,
@@ -185,7 +185,7 @@ pub async fn run(config: ChaosConfig) -> Result<()> {
     failures.unless(transfers != Some(0), || "no transfer was acknowledged".to_owned());
     let probed = failures.of(probe.check(&client).await).unwrap_or_default();
     let conversions = failures.of(alterations.stop_and_verify(&cluster).await).unwrap_or_default();
-    failures.of(cluster.wait_for_balanced_leaders().await.with_context(|| cluster.logs()));
+    failures.of(cluster.wait_for_balanced_leaders().await.map_err(|error| cluster.with_logs(error)));
     failures.unless(!gaps.is_empty(), || "no fault has met a leader".to_owned());
     for table in ["load", "probe", "updated", "registers", "large"] {
         failures.of(check::replicas_are_equal(&cluster, table).await);

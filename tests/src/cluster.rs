@@ -417,6 +417,11 @@ impl Cluster {
         tails.map(|process| format!("---- {}\n{}\n", process.name(), process.log_tail(30))).collect()
     }
 
+    /// Appends the [logs](Self::logs) to the error. Its causes come first, since CI cuts long output.
+    pub fn with_logs(&self, error: anyhow::Error) -> anyhow::Error {
+        anyhow::anyhow!("{error:#}\n{}", self.logs())
+    }
+
     /// The lines of all logs that contain the text, each with its process' name.
     pub fn log_lines(&self, text: &str) -> Vec<String> {
         let processes = self.workers.iter().chain(&self.controls);

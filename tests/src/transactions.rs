@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use futures::future::join_all;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -66,7 +66,7 @@ pub async fn run(seed: u64) -> Result<()> {
         injected
     };
     let (histories, injected) = tokio::join!(clients, faults);
-    injected.with_context(|| cluster.logs())?;
+    injected.map_err(|error| cluster.with_logs(error))?;
     let history = histories.into_iter().collect::<Result<Vec<_>>>()?.concat();
     check(&connect(&shared.addresses[0]).await?, &history, &start).await?;
     drop(cluster);
