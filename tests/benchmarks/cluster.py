@@ -14,6 +14,7 @@ PROGRAM = os.environ["BENCHMARK_PROGRAM"]
 PORT = int(os.environ.get("RAFTDUCK_BASE_PORT", "19080"))
 TOKEN = os.urandom(16).hex()
 ENVIRONMENT = os.environ | {"RAFTDUCK_URL": f"http://127.0.0.1:{PORT}", "RAFTDUCK_TOKEN": TOKEN}
+POSTGRES_URL = f"postgresql://admin:{TOKEN}@127.0.0.1:{PORT + 100}/raftduck"
 MIB = 2**20
 
 
@@ -22,7 +23,8 @@ def raftduck(*arguments):
 
 
 def connect():
-    return psycopg.connect(f"postgresql://admin:{TOKEN}@127.0.0.1:{PORT + 100}/raftduck", autocommit=True)
+    # A slow machine needs more than the default minute for the large statements.
+    return psycopg.connect(POSTGRES_URL, autocommit=True, options="-c statement_timeout=0")
 
 
 @contextmanager
