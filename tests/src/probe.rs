@@ -1,4 +1,4 @@
-//! Writes to every partition fifty times a second, to measure how long a leader's failure interrupts writes.
+//! Writes to every partition up to fifty times a second, to measure how long a leader's failure interrupts writes.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -21,8 +21,9 @@ use crate::wait;
 
 /// Fifty writes a second.
 const PERIOD: Duration = Duration::from_millis(20);
-/// The most writes in flight for one partition. While there are so many, no new ones are started.
-const MAX_IN_FLIGHT: usize = 40;
+/// The most writes in flight for one partition. While there are so many, no new ones are started. With many more, the
+/// probe alone overloads a slow machine, and the load beside it gets nothing written.
+const MAX_IN_FLIGHT: usize = 4;
 
 /// For each partition, the smallest key from 0 that is hashed to it.
 fn keys(map: Partitioning) -> BTreeMap<u32, i64> {
