@@ -23,6 +23,9 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
+    def log_request(self, code="-", size="-"):
+        """Keeps a line for each query out of the benchmark's figures."""
+
 
 with TemporaryDirectory() as folder, Session(folder) as database:
     HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
