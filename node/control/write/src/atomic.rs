@@ -50,7 +50,7 @@ pub(crate) struct Atomic<'a> {
     /// Where the request's writes begin in the transaction.
     pub start: Savepoint,
     progress: Mutex<Progress>,
-    /// When the transaction last took some of its parts.
+    /// See [`Self::advance`].
     advanced: Mutex<Option<Instant>>,
     turn: Mutex<Turn>,
     is_looked_up: AtomicBool,
@@ -124,6 +124,11 @@ impl<'a> Atomic<'a> {
 
     pub(crate) fn has_sent(&self) -> bool {
         *self.progress.lock() != Progress::Unsent
+    }
+
+    /// Records progress: the transaction has taken parts, or the next step of a large statement begins.
+    pub(crate) fn advance(&self) {
+        *self.advanced.lock() = Some(Instant::now());
     }
 
     /// Whether the error only says that the deadline came while the request was making progress. A large one waits for
@@ -233,7 +238,7 @@ impl<'a> Atomic<'a> {
             *self.progress.lock() = Progress::Uncommitted;
         }
         let outcomes = self.transaction.append(self.control, table, mode, parts, deadline).await?;
-        *self.advanced.lock() = Some(Instant::now());
+        self.advance();
         Ok(outcomes)
     }
 

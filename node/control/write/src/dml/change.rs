@@ -170,6 +170,7 @@ impl Change<'_> {
         }
         let mut conflict = None;
         while let Some(parts) = spooled.next().await? {
+            self.atomic.advance();
             match self.write(parts, Extent::Piece).await? {
                 None => {}
                 Some(Conflict::Overtaken) if self.keeps_progress => conflict = Some(Conflict::Overtaken),
@@ -191,6 +192,7 @@ impl Change<'_> {
                     parts.extend(self.plan(rest, true).await?.parts);
                     parts.sort_by_key(|planned| planned.part.partition);
                 }
+                self.atomic.advance();
                 conflict = self.write(parts, Extent::Piece).await?.or(conflict);
             }
             if conflict.is_none() {

@@ -53,6 +53,9 @@ impl<'a> Load<'a> {
         self.work.check_rows(self.table, &rows, &self.permit.inserted()).await?;
         self.atomic.follow_splits();
         let (is_small, spread) = (value_bytes(&rows) <= INLINE_BYTES, self.atomic.spread());
+        if !is_small && extent == Extent::Piece {
+            self.atomic.advance();
+        }
         if matches!(self.conflicts, Conflicts::AtApply(action) if action != OnConflict::Fail) {
             // As in DuckDB, the first of a statement's rows with the same key counts.
             let table = self.table.clone();

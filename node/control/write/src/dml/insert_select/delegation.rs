@@ -71,6 +71,7 @@ impl InsertSelect<'_> {
         let (Execution { control, asked, .. }, table, atomic) = (self.work, load.table, load.atomic);
         let transaction = &atomic.transaction;
         reserve(asked, 0)?;
+        atomic.advance();
         // The stores have to create the table before the query begins: see `announce`.
         control.router.write_nothing(table, asked.deadline).await.map_err(WriteError::Unwritten)?;
         let before = transaction.savepoint();

@@ -72,6 +72,7 @@ impl InsertSelect<'_> {
         let (work, table) = (self.work, load.table);
         let reads_table = work.prepare(self.query, &work.view_for(self.query).meta).await?.reads(table.id);
         if !reads_table && matches!(load.conflicts, Conflicts::AtApply(OnConflict::Fail | OnConflict::Ignore)) {
+            load.atomic.advance();
             self.announce(table, &work.asked.name).await?;
             return self.read_into(load, table, positions).await;
         }
@@ -132,5 +133,49 @@ impl InsertSelect<'_> {
             gone: Bytes::new(),
         };
         meta.all_partitions().filter(holds).map(part).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use raftduck_cluster::route::testkit::{Fault, cluster};
+    use raftduck_cluster::testkit::{column, table};
+    use raftduck_model::ColumnType;
+    use raftduck_query::testkit::{call, request_with};
+    use raftduck_query::{Options, Statements};
+    use raftduck_request::answer::{record_batch, string_array};
+    use raftduck_wire::proto::store::refused::Code;
+
+    use super::*;
+    use crate::dml::statement::WriteStatement;
+
+    /// Whether a load's first step counts as a timeout, if stores have no room until a deadline before `--busy-wait`.
+    async fn times_out(step: impl AsyncFnOnce(InsertSelect<'_>, &mut Load<'_>) -> Result<(), StatementError>) -> bool {
+        let (cluster, table) = (cluster().await, Arc::new(table(vec![column("k", ColumnType::Varchar)])));
+        cluster.tell(&table);
+        (0..3).for_each(|store| cluster.always(store, Fault::Refuse(Code::Busy)));
+        let (control, statements) = (cluster.control(), Statements::default());
+        let options = Options { timeout: Some(Duration::from_secs(2)), ..Options::default() };
+        let asked = request_with("INSERT INTO t SELECT 'a'", options, call());
+        let work = Execution { statements: &statements, control: &control, asked: &asked };
+        let atomic = WriteStatement::new(work, &table).begin().await.unwrap();
+        match step(InsertSelect { work, query: "SELECT 'a'" }, &mut Load::new(work, &atomic, &table)).await {
+            Err(StatementError::Write(error)) => atomic.ran_out_of_time(&error),
+            Err(StatementError::Timeout { .. }) => true,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_short_wait_at_the_deadline_is_a_timeout_only_for_a_large_load() {
+        let row = |bytes| record_batch(vec![("k", string_array(["a".repeat(bytes)]))]).unwrap();
+        let outcomes = tokio::join!(
+            times_out(async |select, load| select.load_large(load, &[0]).await),
+            times_out(async |_, load| load.push(row(100_000)).await),
+            times_out(async |_, load| load.push(row(1)).await),
+        );
+        assert_eq!(outcomes, (true, true, false));
     }
 }
