@@ -127,7 +127,7 @@ impl Store {
                 incoming: volume.subfolder(INCOMING_FOLDER)?,
                 wall_clock,
             },
-            wal,
+            wal: wal.clone(),
             rows: Arc::new(EngineRows::new(tier, config.answer_bytes, space.clone())),
             records: Arc::new(records.clone()),
             network: Arc::new(Tcp(config.credential.clone())),
@@ -139,7 +139,12 @@ impl Store {
         }
         let (folder, rows, changed) = (config.data.clone(), engine.clone(), member.groups_changed.clone());
         tokio::spawn(async move {
-            let file = || space::FileSpace { reusable: rows.free_bytes(), unwritten: rows.unwritten_bytes() };
+            let file = || space::FileSpace {
+                reusable: rows.free_bytes(),
+                unwritten: rows.unwritten_bytes(),
+                // The current segment and a spare one.
+                owed_to_log: (2 * log_options.segment_bytes).saturating_sub(wal.stats().reserve_bytes),
+            };
             let watching = space::watch(folder, file, space_sender, &is_crowded, || changed.send_replace(()));
             stop.run_until_cancelled(watching).await
         });

@@ -26,13 +26,16 @@ const CROWDED_DIVISOR: u64 = 2;
 /// The time between two checks. In that time, 4 clients that write 50 MB/s each use no more than the levels leave.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What the store's own file means for the room on the volume, in bytes.
+/// What the store's own files mean for the room on the volume, in bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct FileSpace {
     /// Free in the file, for new rows.
     pub reusable: u64,
     /// Acknowledged rows that the file has yet to take.
     pub unwritten: u64,
+    /// The used part of the log's reserve. The log replaces it a whole segment at a time, and may leave too little for a
+    /// checkpoint then.
+    pub owed_to_log: u64,
 }
 
 /// Checks the volume's free space again and again, and sends the level to `sender`. Calls `changed` when the level
@@ -88,11 +91,11 @@ pub(crate) fn bytes(folder: &Path) -> rustix::io::Result<(u64, u64)> {
     Ok((found.f_blocks.saturating_mul(found.f_frsize), found.f_bavail.saturating_mul(found.f_frsize)))
 }
 
-fn level(total: u64, free: u64, FileSpace { reusable, unwritten }: FileSpace) -> Space {
+fn level(total: u64, free: u64, FileSpace { reusable, unwritten, owed_to_log }: FileSpace) -> Space {
     let used_percent = |free| total.saturating_sub(free).saturating_mul(100).checked_div(total).unwrap_or_default();
-    // What the next checkpoint leaves. The store halts if that finds no room.
+    // What the log and the next checkpoint leave. The store halts if that finds no room.
     let (left, reusable) =
-        (free.saturating_sub(unwritten.saturating_sub(reusable)), reusable.saturating_sub(unwritten));
+        (free.saturating_sub(owed_to_log + unwritten.saturating_sub(reusable)), reusable.saturating_sub(unwritten));
     // New rows reuse the space of dropped tables, but the log cannot. So at least two thirds of the room have to be
     // free on the volume itself.
     let room = left + reusable.min(left / 2);
@@ -132,7 +135,7 @@ mod tests {
             (1_000 * GB, 3 * GB, 50 * GB, Space::Full),
             (1_000 * GB, GB, 0, Space::Spent),
         ] {
-            let file = FileSpace { reusable, unwritten: 0 };
+            let file = FileSpace { reusable, unwritten: 0, owed_to_log: 0 };
             assert_eq!(level(total, free, file), wanted, "{free} and {reusable} of {total}");
         }
     }
@@ -147,7 +150,18 @@ mod tests {
             // Small entries still fit, and may free space.
             (0, 50, Space::Full),
         ] {
-            assert_eq!(level(100, 20, FileSpace { reusable, unwritten }), wanted, "{reusable}, {unwritten}");
+            let file = FileSpace { reusable, unwritten, owed_to_log: 0 };
+            assert_eq!(level(100, 20, file), wanted, "{reusable}, {unwritten}");
+        }
+    }
+
+    #[test]
+    fn the_level_stays_when_the_log_takes_its_next_segment() {
+        const SEGMENT: u64 = 12;
+        for (free, reusable, wanted) in [(28, 0, Space::Enough), (27, 0, Space::Tight), (20, 50, Space::Full)] {
+            let before = level(100, free, FileSpace { reusable, unwritten: 0, owed_to_log: SEGMENT });
+            let after = level(100, free - SEGMENT, FileSpace { reusable, unwritten: 0, owed_to_log: 0 });
+            assert_eq!((before, after), (wanted, wanted), "{free}, {reusable}");
         }
     }
 }
