@@ -71,8 +71,8 @@ fn is_refused(fault: &Fault) -> bool {
 fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
     let begun = Instant::now();
     let StoreOptions { longest_copy, checkpoint_patience, .. } = shared.options;
-    let (mut held_lock, merges) =
-        (None, shared.merges.next_step(shared.attachment.max_group_rows(), shared.options.threads));
+    let (mut held_lock, room) = (None, room_for_merges(shared, connection));
+    let merges = shared.merges.next_step(shared.attachment.max_group_rows(), shared.options.threads, room);
     connection.execute_batch(&format!("SET GLOBAL max_vacuum_tasks = {}", merges.tasks))?;
     loop {
         shared.check_halted()?;
@@ -110,6 +110,22 @@ fn checkpoint(shared: &Shared, connection: &Connection) -> Result<(), Fault> {
             Err(fault) => return Err(fault),
         }
     }
+}
+
+/// How many rows of the file's average size a checkpoint can copy, besides writing the new ones.
+fn room_for_merges(shared: &Shared, connection: &Connection) -> u64 {
+    let Some((_, free)) = shared.checkpoints.volume() else { return u64::MAX };
+    let (reusable, unwritten) = (shared.attachment.free_bytes(), shared.checkpoints.unwritten_bytes());
+    // The log grows meanwhile.
+    let room = (free / 2 + reusable).saturating_sub(unwritten);
+    let bytes = shared.attachment.file_bytes().saturating_sub(reusable) + unwritten;
+    if bytes <= room {
+        return u64::MAX;
+    }
+    let sql = "SELECT coalesce(sum(estimated_size), 0)::UBIGINT FROM duckdb_tables() WHERE database_name = 'store'";
+    // If queries leave no memory for this, a later checkpoint merges.
+    let rows: u64 = connection.query_row(sql, [], |row| row.get(0)).unwrap_or_default();
+    room / (bytes / rows.max(1)).max(1)
 }
 
 /// Whether tables may not change until the next attempt. `reads_long` says that a reader has been active for longer

@@ -302,7 +302,7 @@ impl Checkpoints {
     }
 
     /// Its total and its free bytes, if the file system reports them.
-    fn volume(&self) -> Option<(u64, u64)> {
+    pub(crate) fn volume(&self) -> Option<(u64, u64)> {
         let volume =
             statvfs(self.marker.parent().unwrap_or(Path::new("."))).ok().filter(|volume| volume.f_blocks > 0)?;
         Some([volume.f_blocks, volume.f_bavail].map(|blocks| blocks.saturating_mul(volume.f_frsize)).into())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray};
-use raftduck_engine::Store;
+use raftduck_engine::{Store, StoreOptions};
 use raftduck_model::{CommandBody, Table, TableId};
 use raftduck_rows::arrow_schema;
 use xxhash_rust::xxh3::xxh3_128;
@@ -63,6 +63,32 @@ async fn privileged_a_file_shrinks_on_a_nearly_full_volume() {
     let after = store.stats().file_bytes;
     assert!(5 << 20 < after && after < bytes / 2, "{after} of {bytes}");
     assert_eq!(digest(&store, 1).await, state);
+    close(store);
+}
+
+/// A merge writes the remaining rows before it frees their row groups.
+#[tokio::test]
+#[ignore = "mounts: cargo xtask privileged"]
+async fn privileged_scattered_deletions_are_merged_only_once_the_volume_has_room() {
+    const ENTRY_ROWS: u32 = 20_000;
+    let (small, spill) = (SmallVolume::mount(), tempfile::tempdir().unwrap());
+    // A checkpoint would merge with each of these threads.
+    let store = Store::open(&small.path().join("rows"), StoreOptions { threads: 8, ..options(spill.path()) }).unwrap();
+    let rows = |entry: u64| noise(entry as i64 * i64::from(ENTRY_ROWS), ENTRY_ROWS.into());
+    let entries = (2..18).map(|entry| insert(&events(), entry.into(), &rows(entry)));
+    apply_all(&store, 1, 1, std::iter::once(set_schema(&events())).chain(entries).collect()).await;
+    store.checkpoint().await.unwrap();
+
+    let filler = small.fill(5 << 20);
+    let gone = (2..18).flat_map(|entry| (0..ENTRY_ROWS).filter(|row| row % 5 < 2).map(move |row| (entry, row)));
+    apply(&store, 1, 18, command(1, rewrite(part(18, &noise(0, 0)), gone.collect()))).await;
+    store.checkpoint().await.unwrap();
+    let before = store.stats().file_bytes;
+
+    std::fs::remove_file(filler).unwrap();
+    store.vacuum().await.unwrap();
+    assert!(store.stats().file_bytes < before * 5 / 6, "{} of {before}", store.stats().file_bytes);
+    assert_eq!(number(&store, "SELECT count(*) FROM events", &[events()]).await, 16 * 12_000);
     close(store);
 }
 
