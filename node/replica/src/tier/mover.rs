@@ -123,21 +123,23 @@ impl Led<'_> {
             search.clone()
         });
         let (now, pause, is_crowded) = (Instant::now(), self.tier.pauses().search, self.tier.is_crowded());
-        let Some(tiering) = table.tiering().filter(|_| search.next.is_none_or(|next| next <= now)) else {
+        let Some(tiering) = table.tiering().filter(|_| search.is_due(now, is_crowded)) else { return Ok(false) };
+        let is_held = self.member.tiering.is_held(self.partition(), table.id);
+        let Some(old) = self.old_rows(table).filter(|_| !is_held) else {
+            update(&|search| search.is_resting = false);
             return Ok(false);
         };
-        let is_held = self.member.tiering.is_held(self.partition(), table.id);
-        let Some(old) = self.old_rows(table).filter(|_| !is_held) else { return Ok(false) };
         let (full, wait) =
             (self.tier.sizes().rows, (tiering.age / REMAINDERS).clamp(pause, self.tier.pauses().remainder));
         let (found, small) = (self.tier.count(&old, full).await?, full.div_ceil(SMALL_FILE_DIVISOR));
         let is_behind = found >= if is_crowded { small } else { full };
         if !is_behind && (found == 0 || search.next_remainder.is_some_and(|next| now < next)) {
             let next = now + if found >= small || is_crowded { pause } else { wait.min(IDLE_PAUSES * pause) };
-            update(&|search| (search.next, search.allowance) = (Some(next), None));
+            update(&|search| (search.next, search.allowance, search.is_resting) = (Some(next), None, !is_crowded));
             return Ok(false);
         }
         update(&|search| {
+            (search.next, search.is_resting) = (None, false);
             search.allowance = is_behind.then(|| search.allowance.unwrap_or(found as i64 / 2));
             search.behind_at = is_behind.then_some(now).or(search.behind_at);
         });

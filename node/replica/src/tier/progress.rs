@@ -35,10 +35,18 @@ pub(super) struct Search {
     /// When to search again, and from when on too few rows for a full file move too.
     pub next: Option<Instant>,
     pub next_remainder: Option<Instant>,
+    /// The last search found too few rows, while the volume had room. Many may have come since.
+    pub is_resting: bool,
     /// While rows wait for the mover: how many more the table may take on a crowded volume.
     pub allowance: Option<i64>,
     /// When rows last waited for it.
     pub behind_at: Option<Instant>,
+}
+
+impl Search {
+    pub(super) fn is_due(&self, now: Instant, is_crowded: bool) -> bool {
+        self.is_resting && is_crowded || self.next.is_none_or(|next| next <= now)
+    }
 }
 
 struct Failure {
@@ -125,14 +133,36 @@ impl<'a> Led<'a> {
         let (is_short, is_crowded) = (self.space() != Space::Enough, self.tier.is_crowded());
         let mut searches = self.member.tiering.searches.lock();
         match searches.get_mut(&(self.partition(), table)) {
-            Some(_) if is_short => {
-                let times = searches.values().filter_map(|search| search.behind_at);
-                times.max().is_none_or(|time| time.elapsed() > ROOM_PATIENCE)
-            }
+            Some(_) if is_short => !may_make_room(&searches, table, is_crowded),
             Some(Search { allowance: Some(allowance), .. }) if is_crowded => {
                 (*allowance > 0).then(|| *allowance -= i64::from(rows)).is_some()
             }
             _ => true,
+        }
+    }
+}
+
+/// Whether the mover is freeing space, or has yet to find out if it can with the table's rows.
+fn may_make_room(searches: &BTreeMap<(PartitionId, TableId), Search>, table: TableId, is_crowded: bool) -> bool {
+    searches.iter().any(|((_, searched), search)| {
+        search.behind_at.is_some_and(|time| time.elapsed() <= ROOM_PATIENCE)
+            || is_crowded && search.is_resting && *searched == table
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crowded_volume_ends_the_rest_of_a_search_and_writers_wait_for_it() {
+        let (now, table) = (Instant::now(), TableId(1));
+        for (is_resting, is_crowded, wanted) in [(true, true, true), (true, false, false), (false, true, false)] {
+            let search = Search { next: Some(now + Duration::from_secs(10)), is_resting, ..Search::default() };
+            assert_eq!(search.is_due(now, is_crowded), wanted);
+            let searches = BTreeMap::from([((PartitionId(1), table), search)]);
+            assert_eq!(may_make_room(&searches, table, is_crowded), wanted);
+            assert!(!may_make_room(&searches, TableId(2), is_crowded));
         }
     }
 }
