@@ -134,7 +134,8 @@ async fn privileged_greedy_queries_stay_within_the_containers_with_64_cpus() -> 
         ensure!(kills == [0, 0], "round {round}: the kernel killed {kills:?}");
         ensure!(pair.worker.is_running(), "round {round}: {}", pair.worker.log_tail(20));
         for result in results {
-            ensure!(result.as_ref().is_err_and(|error| error.code() == Some("out_of_memory")), "{result:?}");
+            let lacks_memory = result.as_ref().is_err_and(|error| error.code() == Some("out_of_memory"));
+            ensure!(lacks_memory, "{result:?}\n{}\n{}", pair.gateway.log_tail(10), pair.worker.log_tail(10));
         }
     }
     ensure!(rows(&pair.client, "SELECT count(DISTINCT v) FROM t").await? == json!([[300_000]]));
