@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +20,7 @@ use super::parent::TABLE_NUMBER_BYTES;
 use super::{ChildError, broken, read_frame, request_tag, write_frame};
 use crate::arrow_scan::Feed;
 use crate::error::QueryError;
+use crate::fault::panic_text;
 
 /// If the statement takes no batch for this long, the remaining rows go to a file. A store would soon end a query whose
 /// rows are not read.
@@ -44,13 +46,13 @@ impl Stream {
         let mut output = DeferredOutput { output, is_read: &is_read, early: Backlog::new(spill) };
         let (fed, answered) = thread::scope(|scope| {
             let feeder = thread::Builder::new().stack_size(FEEDER_STACK_BYTES).spawn_scoped(scope, || {
-                let fed = self.feed_from(input, Backlog::new(spill), &is_read);
+                let fed = catch_unwind(AssertUnwindSafe(|| self.feed_from(input, Backlog::new(spill), &is_read)));
                 self.feed.close();
                 fed
             })?;
             let answered = answer(&mut output);
             self.feed.close();
-            Ok::<_, ChildError>((feeder.join().map_err(|_| broken("reading the rows has ended by a panic"))?, answered))
+            Ok::<_, ChildError>((feeder.join().flatten().map_err(|panic| error_of(panic_text(&*panic)))?, answered))
         })?;
         // Without all rows, any result is wrong.
         let answered = fed.and(answered).and_then(|answered| Ok(output.release().map(|()| answered)?));
@@ -84,6 +86,14 @@ impl Stream {
         }
         Ok(())
     }
+}
+
+/// Arrow panics if it gets no memory, all of which the statement may have taken.
+fn error_of(panic: &str) -> ChildError {
+    if panic.starts_with("failed to allocate memory") {
+        return QueryError::Memory(panic.to_owned()).into();
+    }
+    broken(format!("reading the rows has ended by a panic: {panic}"))
 }
 
 /// A file that is created by its first write.
@@ -139,5 +149,28 @@ impl Write for DeferredOutput<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.output.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::buffer::MutableBuffer;
+    use arrow::datatypes::Schema;
+
+    use super::*;
+
+    struct WithoutMemory;
+
+    impl Read for WithoutMemory {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Ok(std::hint::black_box(MutableBuffer::from_len_zeroed(1 << 60)).len())
+        }
+    }
+
+    #[test]
+    fn rows_that_get_no_memory_end_the_statement_for_a_lack_of_it() {
+        let stream = Stream { feed: Arc::default(), schema: Arc::new(Schema::empty()) };
+        let ended = stream.run(&mut WithoutMemory, &mut Vec::new(), (Path::new(""), 0), |_| Ok(()));
+        assert!(matches!(ended, Err(ChildError::Query(QueryError::Memory(_)))), "{ended:?}");
     }
 }
